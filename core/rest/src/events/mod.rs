@@ -11,8 +11,8 @@ mod request;
 pub use cursor::{Cursor, IdScope, Place};
 pub use frames::{Gap, GapCause, Notice, begin_record, end_event, retry_after, retry_later};
 pub use hub::{
-    Answer, Effect, Hub, Job, Leadership, MemoryLimits, PATIENCE, Page, Question, ReaderId, Source, Step,
-    StreamId, Subscription, Wait, WaitCause,
+    Answer, Effect, Hub, Job, Leadership, MemoryLimits, PATIENCE, Page, Question, QueueId, ReaderId, Source,
+    Step, StreamId, Subscription, Wait, WaitCause,
 };
 pub use outgoing::{Outgoing, PIECE_BYTES};
 pub use request::{PARTITIONS_MAX, Selection, Start, StreamRequest};

@@ -16,6 +16,14 @@ use std::sync::Arc;
 
 const WORKERS_MAX: usize = 4;
 
+/// Names a queue of jobs, which has its own workers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QueueId {
+    pub leader: BrokerId,
+    /// Replays may wait for an object store. Streams that resume, or have a new leader, must not wait behind them.
+    pub is_for_replays: bool,
+}
+
 /// One request to a leader.
 #[derive(Debug)]
 pub struct Job {
@@ -45,7 +53,7 @@ pub enum Answer {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Queues(SortedMap<BrokerId, Queue>);
+pub(super) struct Queues(SortedMap<QueueId, Queue>);
 
 type Ticket = (StreamId, PartitionIndex);
 
@@ -60,12 +68,12 @@ struct Queue {
 impl Queues {
     pub(super) fn push(
         &mut self,
-        leader: BrokerId,
+        id: QueueId,
         client: &Arc<str>,
         stream: StreamId,
         partition: PartitionIndex,
     ) -> Option<Effect> {
-        let queue = self.0.entry(leader).or_default();
+        let queue = self.0.entry(id).or_default();
         let tickets = queue.tickets.entry(client.clone()).or_default();
         if tickets.is_empty() {
             queue.turns.push_back(client.clone());
@@ -75,12 +83,12 @@ impl Queues {
             return None;
         }
         queue.workers += 1;
-        Some(Effect::StartWorker(leader))
+        Some(Effect::StartWorker(id))
     }
 
     /// A worker that gets no ticket has ended.
-    fn pop(&mut self, leader: BrokerId) -> Option<Ticket> {
-        let queue = self.0.get_mut(&leader)?;
+    fn pop(&mut self, id: QueueId) -> Option<Ticket> {
+        let queue = self.0.get_mut(&id)?;
         let Some(client) = queue.turns.pop_front() else {
             queue.workers -= 1;
             return None;
@@ -98,14 +106,14 @@ impl Queues {
 
 /// What workers call.
 impl Hub {
-    /// The next job for a worker of this leader. `None` ends the worker.
-    pub fn next_job(&mut self, leader: BrokerId) -> Option<Job> {
+    /// The next job for a worker of this queue. `None` ends the worker.
+    pub fn next_job(&mut self, queue: QueueId) -> Option<Job> {
         loop {
-            let (id, index) = self.shared.queues.pop(leader)?;
+            let (id, index) = self.shared.queues.pop(queue)?;
             let Some(feed) = self.feeds.get_mut(&id.topic) else { continue };
             let Some(stream) = feed.streams.get_mut(&id.serial) else { continue };
             let partition = &feed.partitions[index.0 as usize];
-            if partition.leadership.leader != Some(leader) {
+            if partition.leadership.leader != Some(queue.leader) {
                 continue;
             }
             let need = stream.pinned.get(&index).map(|place| need(*place, partition, &self.shared.pages));
@@ -127,6 +135,9 @@ impl Hub {
             (_, Answer::Failed(code)) => failure = Some(code),
             (_, Answer::Page(page)) if page.start == page.end => failure = Some(ErrorCode::RequestTimedOut),
             (_, Answer::Page(mut page)) => {
+                if let Some(stream) = stream.as_mut().filter(|it| !it.subscription.keys.is_empty()) {
+                    stream.fetched_bytes += page.buffer_bytes;
+                }
                 // What lies beyond the head is the reader's to bring.
                 page.truncate(partition.head.unwrap_or(page.start));
                 self.shared.pages.insert(partition.id, page, Origin::Backlog, self.shared.now);

@@ -17,7 +17,7 @@ mod pages;
 mod stream;
 mod waits;
 
-pub use jobs::{Answer, Job, Question};
+pub use jobs::{Answer, Job, Question, QueueId};
 pub use pages::{MemoryLimits, Page};
 pub use stream::{Step, Subscription};
 pub use waits::{PATIENCE, Wait, WaitCause};
@@ -79,7 +79,7 @@ pub enum Effect {
     /// Call [`Hub::assignment`] and fetch, until there is none.
     StartReader(ReaderId),
     /// Call [`Hub::next_job`] and answer it, until there is none.
-    StartWorker(BrokerId),
+    StartWorker(QueueId),
 }
 
 /// See the [module](self).
@@ -202,6 +202,17 @@ impl Hub {
         {
             stream.pinned.insert(partition, place);
         }
+    }
+
+    /// What was fetched to search it for a stream's keys, since the last call. That counts towards the user's quota.
+    pub fn take_searched_bytes(&mut self, id: StreamId) -> usize {
+        let stream = self.feeds.get_mut(&id.topic).and_then(|feed| feed.streams.get_mut(&id.serial));
+        stream.map_or(0, |stream| std::mem::take(&mut stream.searched_bytes))
+    }
+
+    /// How far a partition has been read.
+    pub fn head(&self, topic: TopicId, partition: PartitionIndex) -> Option<Place> {
+        self.feeds.get(&topic)?.partitions.get(partition.0 as usize)?.head_place()
     }
 
     /// Where a stream stands.

@@ -34,6 +34,7 @@ pub struct Page {
     /// For each record, the [`hash`] of its key's name.
     pub(super) hashes: Vec<u32>,
     pub(super) is_damaged: bool,
+    pub(super) buffer_bytes: usize,
     bytes: usize,
 }
 
@@ -44,7 +45,7 @@ impl Page {
         let hashes =
             records.iter().map(|record| record.key.as_ref().map_or(0, |it| hash(&key::name(it)))).collect();
         let bytes = size_of::<Self>() + buffer_bytes + records.iter().map(memory_of).sum::<usize>();
-        Self { start, end, records, hashes, is_damaged: false, bytes }
+        Self { start, end, records, hashes, is_damaged: false, buffer_bytes, bytes }
     }
 
     /// Offsets that no replica can read.

@@ -1,7 +1,7 @@
 //! One stream's way from its places to the heads of its partitions.
 
 use super::feed::Partition;
-use super::jobs::Question;
+use super::jobs::{Question, QueueId};
 use super::pages::{Page, Pages, hash};
 use super::waits::{PATIENCE, Wait, WaitCause};
 use super::{RETRY_PAUSE, Shared, StreamId};
@@ -29,6 +29,8 @@ pub struct Subscription {
     pub selection: Selection,
     /// Clients take turns at the workers.
     pub client: Arc<str>,
+    /// It was asked to begin in the past, and has not caught up yet.
+    pub is_replay: bool,
 }
 
 /// What a stream does next.
@@ -40,8 +42,10 @@ pub enum Step {
     Gap(Gap),
     /// Only other keys were found. Let others run, and ask again.
     Scanned,
-    /// Wait to be woken, or ask again soon: what has failed is only tried again then.
+    /// Wait to be woken, or ask again soon: only then is a failed job repeated, or a new wait told of.
     Blocked,
+    /// It is behind, and will be woken when it can go on.
+    Waiting,
     /// Wait to be woken.
     CaughtUp,
 }
@@ -59,6 +63,10 @@ pub(super) struct Stream {
     /// At most one for each leader.
     jobs: Vec<OwnJob>,
     obstacles: SortedMap<PartitionIndex, Obstacle>,
+    /// What its jobs have fetched in search of its keys.
+    pub(super) fetched_bytes: usize,
+    /// They move here at the end of a page. If a quota held the stream back earlier, the page could be gone before it is read.
+    pub(super) searched_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -131,7 +139,17 @@ impl Stream {
         let mut hashes = Vec::from_iter(subscription.keys.iter().map(|name| hash(name)));
         hashes.sort_unstable();
         let turn = PartitionIndex(0);
-        Self { id, subscription, hashes, pinned, turn, jobs: Vec::new(), obstacles: SortedMap::new() }
+        Self {
+            id,
+            subscription,
+            hashes,
+            pinned,
+            turn,
+            jobs: Vec::new(),
+            obstacles: SortedMap::new(),
+            fetched_bytes: 0,
+            searched_bytes: 0,
+        }
     }
 
     /// The hashes of its keys, or one `None` if it follows all.
@@ -189,6 +207,8 @@ impl Stream {
                     if end < page.end {
                         // It finishes a page before it asks for others, which could displace this one.
                         self.turn = index;
+                    } else {
+                        self.searched_bytes += std::mem::take(&mut self.fetched_bytes);
                     }
                     self.move_to(partition, end);
                     if records.is_empty() {
@@ -198,7 +218,20 @@ impl Stream {
                 }
             }
         }
-        if self.pinned.is_empty() { Step::CaughtUp } else { Step::Blocked }
+        self.idle_step(shared.now)
+    }
+
+    fn idle_step(&self, now: Instant) -> Step {
+        if self.pinned.is_empty() {
+            return Step::CaughtUp;
+        }
+        let has_failed = self.obstacles.values().any(|it| matches!(it.cause, WaitCause::Unreadable(_)));
+        let mut waits = self.obstacles.values().map(|it| it.since).chain(self.jobs.iter().map(|it| it.since));
+        if has_failed || waits.any(|since| now.since(since) < PATIENCE) {
+            Step::Blocked
+        } else {
+            Step::Waiting
+        }
     }
 
     /// Its next records in a page, and the offset up to which it has looked.
@@ -247,6 +280,7 @@ impl Stream {
             // An idle stream keeps no memory for its partitions.
             self.pinned = SortedMap::new();
             self.obstacles = SortedMap::new();
+            self.subscription.is_replay = false;
         }
     }
 
@@ -258,7 +292,8 @@ impl Stream {
             return;
         }
         self.jobs.push(OwnJob { leader, partition: index, since: shared.now });
-        shared.effects.extend(shared.queues.push(leader, &self.subscription.client, self.id, index));
+        let queue = QueueId { leader, is_for_replays: self.subscription.is_replay };
+        shared.effects.extend(shared.queues.push(queue, &self.subscription.client, self.id, index));
     }
 
     pub(super) fn end_job(&mut self, partition: PartitionIndex) {

@@ -107,7 +107,7 @@ impl State {
             match effect {
                 Effect::Wake(serial) => woken.extend(self.wakers.get(&serial).cloned()),
                 Effect::StartReader(id) => drop(tokio::spawn(reader::run(gateway.clone(), id))),
-                Effect::StartWorker(leader) => drop(tokio::spawn(worker::run(gateway.clone(), leader))),
+                Effect::StartWorker(queue) => drop(tokio::spawn(worker::run(gateway.clone(), queue))),
             }
         }
         woken

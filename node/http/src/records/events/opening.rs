@@ -1,7 +1,7 @@
 //! From a request to the place where its stream begins. All that can be refused is refused here, with a status.
 
 use super::link::Link;
-use super::session::{Body, Opened};
+use super::session::{Body, Opened, cut_off};
 use super::{TICK, with_state};
 use crate::records::caller::Caller;
 use crate::records::{Call, Gateway, Response};
@@ -51,8 +51,13 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
         None => Some(first_cursor(gateway, &topic, &partitions, request.start).await?),
     };
     let is_reset = cursor.is_none();
-    let client = format!("{} {}", caller.principal(), caller.host()).into();
-    let subscription = Subscription { keys, selection: request.selection, client };
+    if is_reset && !gateway.node.membership().holds_lease() {
+        // Its own topic may be the deleted one.
+        return Err(cut_off());
+    }
+    let client = format!("{} {} {:?}", caller.principal(), caller.host(), caller.bound_key()).into();
+    let is_replay = request.last_event_id.is_none() && request.start != Start::Latest;
+    let subscription = Subscription { keys, selection: request.selection, client, is_replay };
     let waker = Arc::new(Notify::new());
     let id = with_state(gateway, |state| {
         state.follow(gateway, topic.id);
@@ -102,7 +107,7 @@ async fn first_cursor(
         Start::Latest => 0,
         Start::BeforeEnd(count) => count,
     };
-    // One partition without a leader must not keep all new streams away. It will begin with the records of this moment.
+    // One partition without a leader must not keep all new streams away. It begins where other streams stand, or else by the time.
     let mut cursor = everywhere(Place::Lookup(gateway.node.clock().timestamp()));
     let ends = list(gateway, topic, partitions, offsets::LATEST).await;
     let needs_starts = count > 0 && ends.len() == partitions.len();
@@ -113,7 +118,9 @@ async fn first_cursor(
             (Some((start, _)), Some((end, epoch))) => {
                 *place = Place::At(end.plus(-count).max(*start), *epoch)
             }
-            _ if count == 0 => {}
+            _ if count == 0 => {
+                *place = gateway.streams.state.lock().hub.head(topic.id, *partition).unwrap_or(*place);
+            }
             _ => {
                 let message = format!("No leader tells where partition {partition} ends. Try again.");
                 return Err(Problem::new(Code::Unavailable, message));

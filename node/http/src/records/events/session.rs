@@ -165,17 +165,19 @@ impl Session {
             return Ok(Turn::Send(event));
         }
         let until_heartbeat = self.gateway.settings.stream_heartbeat.saturating_sub(self.sent_at.elapsed());
-        match self.step().await? {
-            // An id must not overtake the large event that it counts as sent.
-            Turn::Pause(_) if until_heartbeat.is_zero() && matches!(self.phase, Phase::Running) => {
-                Ok(Turn::Send(self.event(&Notice::Position)))
-            }
-            Turn::Pause(pause) if self.told.is_some() => {
-                Ok(Turn::Pause(pause.min(until_heartbeat).min(BLOCKED_PAUSE)))
-            }
-            Turn::Pause(pause) => Ok(Turn::Pause(pause.min(until_heartbeat))),
-            send => Ok(send),
+        let pause = match self.step().await? {
+            // An id must not overtake a large event that it counts as sent.
+            Turn::Pause(pause) if matches!(self.phase, Phase::Running) => pause.min(until_heartbeat),
+            other => return Ok(other),
+        };
+        // The step may have ended a wait, and nobody wakes the stream for that.
+        if let Some(event) = self.news_of_waits()? {
+            return Ok(Turn::Send(event));
         }
+        if until_heartbeat.is_zero() {
+            return Ok(Turn::Send(self.event(&Notice::Position)));
+        }
+        Ok(Turn::Pause(if self.told.is_some() { pause.min(CUT_OFF_MAX) } else { pause }))
     }
 
     /// An event, if the stream has begun or ceased to wait.
@@ -185,9 +187,7 @@ impl Session {
             wait.is_some_and(|it| matches!(it.cause, WaitCause::Leader(_) | WaitCause::NoLeader));
         let has_waited_long = self.told.as_ref().is_some_and(|(_, since)| since.elapsed() >= CUT_OFF_MAX);
         if lacks_leader && has_waited_long && !self.gateway.node.membership().holds_lease() {
-            let message =
-                "This node has lost contact with its cluster. Reconnect, to another node if you can.";
-            return Err(Problem::new(Code::Unavailable, message));
+            return Err(cut_off());
         }
         let delay = self.delay.as_ref().filter(|(_, since)| since.elapsed() >= PATIENCE);
         let reason = delay.map(|(reason, _)| reason.clone()).or_else(|| wait.map(|wait| wait.to_string()));
@@ -204,7 +204,14 @@ impl Session {
         if !quota_pause.is_zero() {
             return Ok(self.delayed(QUOTA, quota_pause.min(BLOCKED_PAUSE), Instant::now()));
         }
-        let turn = match with_state(&self.gateway, |state| state.hub.next_step(self.stream.id, STEP_BYTES))? {
+        let id = self.stream.id;
+        let (step, searched_bytes) = with_state(&self.gateway, |state| {
+            (state.hub.next_step(id, STEP_BYTES), state.hub.take_searched_bytes(id))
+        });
+        if searched_bytes > 0 {
+            self.stream.caller.charge_read(searched_bytes);
+        }
+        let turn = match step? {
             // Boxed, so that an idle stream does not have the memory for it.
             Step::Records { partition, records, cursor } => {
                 return Ok(Box::pin(self.send(partition, records, cursor)).await);
@@ -214,6 +221,10 @@ impl Session {
             Step::Blocked => {
                 self.set_behind(true);
                 Turn::Pause(BLOCKED_PAUSE)
+            }
+            Step::Waiting => {
+                self.set_behind(true);
+                Turn::Pause(Duration::MAX)
             }
             Step::CaughtUp => {
                 self.set_behind(false);
@@ -313,7 +324,7 @@ impl Session {
             stored(&topic, partition, &record).write(showing, &DecodedRecord::default(), &mut text);
             text
         };
-        *out = self.gateway.apart(write).await?;
+        *out = self.gateway.apart_for(&self.stream.caller, write).await?;
         Ok(())
     }
 
@@ -356,4 +367,11 @@ fn stored<'a>(topic: &'a str, partition: PartitionIndex, record: &'a Record) -> 
         value: record.value.as_deref(),
         headers: &record.headers,
     }
+}
+
+pub(super) fn cut_off() -> Problem {
+    Problem::new(
+        Code::Unavailable,
+        "This node has lost contact with its cluster. Reconnect, to another node if you can.",
+    )
 }

@@ -4,18 +4,19 @@ use super::link::{Link, decode};
 use super::{TICK, with_state};
 use crate::records::Gateway;
 use highwater_client::{ClientError, offsets};
-use highwater_core::ids::{BrokerId, Offset};
+use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
-use highwater_rest::events::{Answer, Job, Page, Question, Source};
+use highwater_rest::events::{Answer, Job, Page, Question, QueueId, Source};
 use std::sync::Arc;
 
-pub(super) async fn run(gateway: Arc<Gateway>, leader: BrokerId) {
+pub(super) async fn run(gateway: Arc<Gateway>, queue: QueueId) {
+    let leader = queue.leader;
     let link = with_state(&gateway, |state| {
         let spare = state.spare_links.iter().position(|link| link.leader == leader);
         spare.map_or_else(|| Link::to(leader), |at| state.spare_links.swap_remove(at))
     });
-    while let Some(job) = with_state(&gateway, |state| state.hub.next_job(leader)) {
+    while let Some(job) = with_state(&gateway, |state| state.hub.next_job(queue)) {
         let answer = match ask(&gateway, &link, &job).await {
             Ok(answer) => answer,
             Err(ClientError::Kafka(code, _)) if code != ErrorCode::BrokerNotAvailable => Answer::Failed(code),

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TOPIC: TopicId = TopicId([1; 16]);
+const PAGE_BYTES: usize = 100;
 
 /// A partition. The timestamps tell records apart that had the same offset.
 #[derive(Default)]
@@ -28,7 +29,8 @@ impl Log {
 
     fn page(&self, from: Offset, count: usize) -> Option<Page> {
         let records = Vec::from_iter(self.records[from.0 as usize..].iter().take(count).cloned());
-        (from >= offset(self.start)).then(|| Page::new(from, from.plus(records.len() as i64), records, 0))
+        (from >= offset(self.start))
+            .then(|| Page::new(from, from.plus(records.len() as i64), records, PAGE_BYTES))
     }
 
     /// The new leader lacks the last `lost` records.
@@ -79,7 +81,7 @@ impl Follower {
             Step::Gap(gap) => {
                 self.seen.extend((gap.from.0..gap.to.0).map(|at| ((gap.partition.0, at), None)))
             }
-            Step::CaughtUp => self.sleeps = true,
+            Step::CaughtUp | Step::Waiting => self.sleeps = true,
             Step::Scanned | Step::Blocked => return true,
         }
         self.last_id = hub.cursor(self.id).unwrap();
@@ -157,7 +159,18 @@ impl World {
     fn open(&mut self, key: Option<usize>, cursor: &Cursor) -> StreamId {
         let keys = Vec::from_iter(key.map(|key| key.to_string().into_bytes()));
         let client = self.below(3).to_string().into();
-        self.hub.open(TOPIC, Subscription { keys, selection: Selection::default(), client }, cursor).unwrap()
+        self.hub
+            .open(
+                TOPIC,
+                Subscription {
+                    keys,
+                    selection: Selection::default(),
+                    client,
+                    is_replay: cursor.0.is_empty(),
+                },
+                cursor,
+            )
+            .unwrap()
     }
 
     fn follow(&mut self, key: Option<usize>) {
@@ -206,9 +219,7 @@ impl World {
                 .hub
                 .assignment(id)
                 .map(|all| all.into_iter().map(|(source, head)| self.read(source, head)).collect()),
-            (None, Effect::StartWorker(leader)) => {
-                self.hub.next_job(leader).map(|job| vec![self.answer(job)])
-            }
+            (None, Effect::StartWorker(queue)) => self.hub.next_job(queue).map(|job| vec![self.answer(job)]),
             (None, Effect::Wake(_)) => unreachable!("it is no task"),
         };
         self.tasks.extend(answers.map(|answers| (task, answers)));
@@ -339,4 +350,26 @@ fn ten_thousand_streams_catch_up_together_and_then_cost_no_fetches() {
     assert_eq!(Vec::from_iter(world.followers.iter().filter(|it| !it.sleeps).map(|it| it.key)), [Some(7)]);
     world.settle();
     assert_eq!(world.jobs, 0);
+}
+
+#[test]
+fn a_search_for_a_key_is_charged_and_its_stuck_workers_hold_up_no_live_stream() {
+    let mut world = World::new(1, 1 << 20, 100);
+    (0..10).for_each(|key| world.write(key));
+    world.publish_metadata();
+    world.follow(Some(99));
+    world.settle();
+    assert_eq!(world.hub.take_searched_bytes(world.followers[0].id), 2 * PAGE_BYTES);
+
+    world.logs[0].elect(0);
+    world.logs[0].elect(0);
+    world.pass(Duration::from_secs(60));
+    for _ in 0..10 {
+        let replay = world.open(None, &Cursor::default());
+        assert!(matches!(world.hub.next_step(replay, 1), Ok(Step::Blocked)));
+    }
+    // Their workers never answer.
+    world.hub.take_effects();
+    world.write(99);
+    world.settle();
 }
