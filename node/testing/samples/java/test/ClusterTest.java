@@ -5,6 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import highwater.Cluster;
 import highwater.Highwater;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
 import java.time.Duration;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -47,6 +51,18 @@ class ClusterTest {
         assertEquals(0, send(kafka));
         assertTrue(kafka.timeline().contains("its answer is lost"));
         assertTrue(kafka.page().orElseThrow().startsWith("http://127.0.0.1:"));
+    }
+
+    @Test
+    void aRecordComesOverHttp(Cluster kafka) throws Exception {
+        kafka.createTopic("orders", 1);
+        var request = HttpRequest.newBuilder(URI.create(kafka.restProxy() + "/topics/orders"))
+                .header("Content-Type", "application/json")
+                .POST(HttpRequest.BodyPublishers.ofString("{\"records\": [{\"value\": \"soup\"}]}"))
+                .build();
+        var response = HttpClient.newHttpClient().send(request, HttpResponse.BodyHandlers.ofString());
+        assertEquals(200, response.statusCode(), response.body());
+        assertEquals(1, send(kafka));
     }
 
     @Test
