@@ -332,11 +332,11 @@ fn riders_go_on_when_a_node_is_killed() {
     browser.value(&format!("{button}.click()"));
     browser.until(&format!("{button}.innerText.includes('dead')"));
     browser.until(&format!("document.querySelectorAll('.rider.node-{node}, .rider.node--1').length === 0"));
-    browser.until(&format!("{stream}[1] != {node}"));
+    browser.until(&format!("{stream}[1] != {node} && (window.resumedAt = Number({stream}[2]))"));
     let delivered = browser.value(&figure("Delivered"));
     let delivered: u64 = delivered.as_str().and_then(|text| text.parse().ok()).expect("a figure");
     browser.until(&format!("{} > {delivered} + 1000", figure("Delivered")));
-    browser.until("document.querySelectorAll('.rider.still').length === 0");
+    browser.until(&format!("{stream}[2] > resumedAt + 500"));
     for name in ["Lost", "Out of order"] {
         assert_eq!(browser.value(&figure(name)), "0", "{name}");
     }

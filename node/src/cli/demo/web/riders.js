@@ -118,7 +118,7 @@ function showControls(look) {
       [`${partitions === null ? "Start" : "Stop"} ${name}`],
       partitions === null ? "stopped" : `${partitions} partitions`,
     );
-  const stream = h("p", { class: "quiet", id: "stream" }, positions.isOpen ? `The map reads from node ${positions.node}: ${number(positions.count)} events` : "The map has no stream.");
+  const stream = h("p", { class: "quiet", id: "stream" }, positions.isOpen ? `Stream from node ${positions.node}: ${number(positions.count)} events` : "The map has no stream.");
   show(controls, h("h2", null, "Nodes"), look.nodes.map(node), stream, h("h2", null, "Consumers"), look.consumers.map(consumer), h("h2", null, "Orders"), kitchen(look));
 }
 
