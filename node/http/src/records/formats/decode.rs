@@ -3,6 +3,7 @@
 use super::{CACHE_BYTES_MAX, Parsed, Registry, no_answer, no_worker};
 use crate::records::Gateway;
 use crate::records::caller::Caller;
+use highwater_core::coordinator::partition_for;
 use highwater_core::coordinator::schemas::Subject;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sync::Mutex;
@@ -26,18 +27,36 @@ const REFUSAL_AGE_MAX: Duration = Duration::from_secs(1);
 const QUICK_PAYLOAD_BYTES_MAX: usize = 8 << 10;
 const QUICK_SCHEMA_BYTES_MAX: usize = 64 << 10;
 const QUICK_TIME_MAX: Duration = Duration::from_millis(5);
+/// Subjects share this many locks, so that one slow schema holds up the readers of few others.
+const LOCKS: usize = 64;
+const REFUSALS_BYTES_MAX: usize = 4 << 20;
 
 /// What the ids in the records of each topic mean.
 #[derive(Debug)]
 pub(super) struct Meanings {
     answers: Mutex<Cache<Answer>>,
+    /// Ids that have had no schema. Binary data can have a new one in each record, and must not displace the answers.
+    refusals: Mutex<Cache<Answer>>,
     /// Held while the registry is asked for an unknown id, so that many readers of one topic cause one call.
-    asking: tokio::sync::Mutex<()>,
+    asking: [tokio::sync::Mutex<()>; LOCKS],
 }
 
 impl Default for Meanings {
     fn default() -> Self {
-        Self { answers: Mutex::new(Cache::new(CACHE_BYTES_MAX)), asking: tokio::sync::Mutex::new(()) }
+        Self {
+            answers: Mutex::new(Cache::new(CACHE_BYTES_MAX)),
+            refusals: Mutex::new(Cache::new(REFUSALS_BYTES_MAX)),
+            asking: std::array::from_fn(|_| tokio::sync::Mutex::new(())),
+        }
+    }
+}
+
+impl Meanings {
+    fn keep(&self, key: String, meaning: &Result<Arc<Meaning>, Refusal>) {
+        let bytes = meaning.as_ref().map_or(0, |meaning| meaning.parsed.text_bytes);
+        let has_had_schema = meaning.is_ok() || self.answers.lock().find(&key).is_some();
+        let cache = if has_had_schema { &self.answers } else { &self.refusals };
+        cache.lock().keep(key, Answer { meaning: meaning.clone(), asked_at: Instant::now() }, bytes);
     }
 }
 
@@ -101,7 +120,7 @@ async fn decode(
         Ok(meaning) => {
             let payload = payload.into_owned();
             let work = move || Decoded::new(&meaning.parsed.schema, id, &payload, showing);
-            registry.gateway.apart(work).await.map_err(no_worker)
+            registry.gateway.apart_for(registry.caller, work).await.map_err(no_worker)
         }
         Err(refusal) => Err(refusal),
     };
@@ -123,7 +142,8 @@ impl Sought<'_> {
     async fn meaning(&self) -> Result<Arc<Meaning>, Refusal> {
         let mut remembered = self.remembered();
         let _asking = if remembered.is_none() {
-            let turn = timeout(PATIENCE, self.meanings().asking.lock()).await.map_err(|_| no_answer())?;
+            let asking = &self.meanings().asking[partition_for(&self.subject, LOCKS as _).0 as usize];
+            let turn = timeout(PATIENCE, asking.lock()).await.map_err(|_| no_answer())?;
             remembered = self.remembered();
             Some(turn)
         } else {
@@ -133,7 +153,9 @@ impl Sought<'_> {
             return meaning;
         }
         let meaning = Box::pin(self.ask()).await;
-        if let (Err(Refusal::Away(_)), Some(Remembered::Old(old))) = (&meaning, remembered) {
+        if let (Err(Refusal::Away(_) | Refusal::Other(_)), Some(Remembered::Old(old))) =
+            (&meaning, remembered)
+        {
             return Ok(old);
         }
         self.remember(&meaning);
@@ -163,11 +185,15 @@ impl Sought<'_> {
     }
 
     fn remembered(&self) -> Option<Remembered> {
-        self.remembered_as(&self.shared_key()).or_else(|| self.remembered_as(&self.own_key()))
+        let Meanings { answers, refusals, .. } = self.meanings();
+        [answers, refusals].into_iter().find_map(|cache| {
+            self.remembered_in(cache, &self.shared_key())
+                .or_else(|| self.remembered_in(cache, &self.own_key()))
+        })
     }
 
-    fn remembered_as(&self, key: &str) -> Option<Remembered> {
-        let mut answers = self.meanings().answers.lock();
+    fn remembered_in(&self, cache: &Mutex<Cache<Answer>>, key: &str) -> Option<Remembered> {
+        let mut answers = cache.lock();
         let answer = answers.find(key)?;
         let age = answer.asked_at.elapsed();
         match &answer.meaning {
@@ -189,16 +215,13 @@ impl Sought<'_> {
     }
 
     fn remember(&self, meaning: &Result<Arc<Meaning>, Refusal>) {
-        let bytes = meaning.as_ref().map_or(0, |meaning| meaning.parsed.text_bytes);
-        let answer = || Answer { meaning: meaning.clone(), asked_at: Instant::now() };
-        let mut answers = self.meanings().answers.lock();
         // Without an own answer, two users who see a schema through different subjects would displace each other's.
         let is_of_topic = meaning.as_ref().is_ok_and(|meaning| *meaning.subject.name == *self.subject);
         if !is_of_topic {
-            answers.keep(self.own_key(), answer(), bytes);
+            self.meanings().keep(self.own_key(), meaning);
         }
         if !matches!(meaning, Err(Refusal::Forbidden(_) | Refusal::Away(_))) {
-            answers.keep(self.shared_key(), answer(), bytes);
+            self.meanings().keep(self.shared_key(), meaning);
         }
     }
 }

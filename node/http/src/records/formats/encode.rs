@@ -69,8 +69,7 @@ impl<'a> Encoder<'a> {
         place: Place,
     ) -> Result<Encoded, Problem> {
         let (schema, standing) = self.find(part, choice).await?;
-        let encoding =
-            work_through(self.registry.gateway, part, Encoding::new(schema, part, data, place)).await?;
+        let encoding = work_through(self.registry, part, Encoding::new(schema, part, data, place)).await?;
         Ok(Encoded { encoding, part, standing })
     }
 
@@ -93,7 +92,11 @@ impl<'a> Encoder<'a> {
     }
 }
 
-async fn work_through(gateway: &Gateway, part: Part, mut encoding: Encoding) -> Result<Encoding, Problem> {
+async fn work_through(
+    registry: Registry<'_>,
+    part: Part,
+    mut encoding: Encoding,
+) -> Result<Encoding, Problem> {
     let mut spent = Duration::ZERO;
     while !encoding.is_done() {
         if spent > WORK_MAX {
@@ -104,7 +107,8 @@ async fn work_through(gateway: &Gateway, part: Part, mut encoding: Encoding) -> 
             );
             return Err(Problem::new(Code::TooLarge, message));
         }
-        let (further, turn) = gateway.apart(move || take_turn(encoding)).await??;
+        let (further, turn) =
+            registry.gateway.apart_for(registry.caller, move || take_turn(encoding)).await??;
         encoding = further;
         spent += turn;
     }
@@ -193,7 +197,8 @@ impl Search<'_> {
             }
             None => self.parse_text().await?,
         };
-        let record_name = self.registry.gateway.apart(move || schema.record_name()).await?;
+        let record_name =
+            self.registry.gateway.apart_for(self.registry.caller, move || schema.record_name()).await?;
         self.choice.subject_for(self.topic, self.part, record_name)
     }
 
@@ -221,6 +226,9 @@ impl Search<'_> {
     async fn parse_text(&self) -> Result<Arc<Schema>, Problem> {
         let choice = self.choice.clone();
         let part = self.part;
-        self.registry.gateway.apart(move || choice.parse(part).map(Arc::new)).await?
+        self.registry
+            .gateway
+            .apart_for(self.registry.caller, move || choice.parse(part).map(Arc::new))
+            .await?
     }
 }

@@ -67,7 +67,7 @@ impl Registry<'_> {
         if response.body.len() <= QUICK_RESPONSE_BYTES_MAX {
             return question.answer(&response);
         }
-        self.gateway.apart(move || question.answer(&response)).await.map_err(no_worker)?
+        self.gateway.apart_for(self.caller, move || question.answer(&response)).await.map_err(no_worker)?
     }
 
     /// The schema of a version, with all that it refers to.
@@ -82,7 +82,11 @@ impl Registry<'_> {
             sources.add(self.ask(question).await?)?;
         }
         let text_bytes = sources.text_bytes();
-        let schema = self.gateway.apart(move || sources.parse().map(Arc::new)).await.map_err(no_worker)??;
+        let schema = self
+            .gateway
+            .apart_for(self.caller, move || sources.parse().map(Arc::new))
+            .await
+            .map_err(no_worker)??;
         let parsed = Parsed { schema, text_bytes };
         cache.lock().keep(fingerprint, parsed.clone(), text_bytes);
         Ok(parsed)

@@ -1,7 +1,7 @@
 //! Test clusters have the port, and hand out its address.
 
 use super::next_record;
-use crate::http::client::{Http, JSON};
+use crate::http::client::{AVRO, Http, JSON};
 use highwater_test::{Cluster, Options};
 
 #[test]
@@ -33,4 +33,24 @@ fn the_command_of_a_test_is_told_the_address() {
     let said = String::from_utf8_lossy(&ran.stdout);
     let (records, schemas) = said.trim().split_once(' ').expect("two addresses");
     assert!(records.starts_with("http://127.0.0.1:") && records != schemas, "{ran:?}");
+}
+
+#[test]
+fn an_id_that_a_node_has_seen_needs_no_leader_of_the_registry() {
+    let cluster = Cluster::start_with(Options { nodes: 3, ..Default::default() }).unwrap();
+    cluster.create_topic("t", 1).unwrap();
+    let http = Http::at(cluster.rest_proxy());
+    http.post("/topics/t", AVRO, r#"{"value_schema":"\"int\"","records":[{"value":1}]}"#).ok();
+    // Only the schema can tell that this does not fit, and the answer needs no leader of the topic.
+    let misfit =
+        || http.post("/topics/t", AVRO, r#"{"value_schema_id":1,"records":[{"value":"x"}]}"#).refusal();
+    assert_eq!(misfit(), (422, 42203));
+    if cluster.leader("__schemas", 0).unwrap() == 1 {
+        cluster.cut(1).unwrap();
+        assert_ne!(cluster.leader("__schemas", 0).unwrap(), 1);
+        cluster.heal(1).unwrap();
+    }
+    cluster.kill(2).unwrap();
+    cluster.kill(3).unwrap();
+    assert_eq!(misfit(), (422, 42203));
 }
