@@ -103,7 +103,10 @@ async fn first_cursor(
     let count = match start {
         Start::Earliest => return Ok(everywhere(Place::EARLIEST)),
         Start::Time(time) => return Ok(everywhere(Place::Lookup(time))),
-        Start::Offset(offset) => return Ok(everywhere(Place::At(offset, LeaderEpoch::NONE))),
+        Start::Offset(offset) => {
+            check_offset(gateway, topic, partitions, offset).await?;
+            return Ok(everywhere(Place::At(offset, LeaderEpoch::NONE)));
+        }
         Start::Latest => 0,
         Start::BeforeEnd(count) => count,
     };
@@ -128,6 +131,25 @@ async fn first_cursor(
         }
     }
     Ok(cursor)
+}
+
+/// An offset that no partition has reached is a mistake, often a time in seconds. The stream would skip all new records.
+async fn check_offset(
+    gateway: &Arc<Gateway>,
+    topic: &Topic,
+    partitions: &[PartitionIndex],
+    offset: Offset,
+) -> Result<(), Problem> {
+    let ends = list(gateway, topic, partitions, offsets::LATEST).await;
+    let highest = ends.values().map(|(end, _)| *end).max().unwrap_or_default();
+    if offset <= highest || ends.len() < partitions.len() {
+        return Ok(());
+    }
+    let message = format!(
+        "No partition has reached offset {offset}: committed records end at {highest}. For new records write from=latest, and \
+         for seconds since 1970 from=@{offset}."
+    );
+    Err(Problem::new(Code::BadRequest, message))
 }
 
 /// The offsets of `time` that the leaders tell within [`LEADER_WAIT`], each with its leader's epoch.

@@ -44,6 +44,10 @@ async fn a_key_is_followed_in_every_partition_with_and_without_quotes() {
     node.write(2, "c", 4);
     assert_eq!(value(&mut node.resume("key=c", &events)), 4);
     assert_eq!(value(&mut events), 4);
+
+    // The Avro long 7, with schema 1.
+    produce(&node, 0, &[(1, "\0\0\0\0\x01\x0e", b"5")]).await;
+    assert_eq!(value(&mut node.follow("from=0&format=binary&key=%00%00%00%00%01%0E")), "NQ==");
 }
 
 #[tokio::test]
@@ -69,14 +73,18 @@ async fn a_stream_begins_where_it_is_told_to() {
         ("-1", 3),
         ("10m", 4),
         ("latest", 4),
-        ("5", 5),
+        ("4", 4),
+        ("@1763840000", 2),
     ];
     let streams = starts.map(|(from, first)| (from, first, node.follow(&format!("partition=0&from={from}"))));
     node.write(0, "k", 4);
-    node.write(0, "k", 5);
     for (from, first, mut events) in streams {
         assert_eq!(value(&mut events), first, "from={from}");
     }
+    let mut ahead = node.follow("from=5");
+    until("word of the shorter partition", || {
+        next(&mut ahead, "waiting").data.contains("1 has not reached offset 5")
+    });
     let mut events = node.follow("partition=0&from=0");
     assert_eq!(
         next(&mut events, "gap").json(),
@@ -167,6 +175,7 @@ async fn bad_requests_are_refused_with_a_status() {
     for (query, status, part) in [
         ("keys=a", 400, "keys"),
         ("from=yesterday", 400, "earliest"),
+        ("from=1798522495", 400, "from=@1798522495"),
         ("from=1&from=2", 400, "more than once"),
         ("format=xml", 400, "binary"),
         ("partition=-1", 400, "0-9"),
