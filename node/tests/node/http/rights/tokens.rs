@@ -119,6 +119,12 @@ fn a_bound_token_writes_and_follows_its_key_alone() {
     assert_eq!([avro(&root, "r8"), avro(&rider, "r8"), avro(&rider, "r7")], [200, 403, 200]);
     assert_eq!(next_value(&mut live), Ok(json!(4)));
     broker.says("cannot write another key");
+
+    let body = json!({ "key_schema": "\"long\"", "records": [{ "key": 7 }] });
+    let id = root.post("/topics/numbers", AVRO, body.to_string()).ok()["key_schema_id"].as_u64().unwrap();
+    let mut by_bytes =
+        root.events(&format!("/topics/numbers/events?from=earliest&key=%00%00%00%00%{id:02X}%0E"));
+    assert_eq!(next_value(&mut by_bytes), Ok(Value::Null));
 }
 
 #[test]
