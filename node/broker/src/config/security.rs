@@ -68,6 +68,23 @@ pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
     Ok(())
 }
 
+/// The HTTP ports that take the credentials of listeners with TLS, and have none themselves.
+fn credentials_in_clear(config: &NodeConfig) -> Vec<String> {
+    let encrypts_credentials = config.listeners.iter().any(|listener| {
+        let protocol = ListenerSettings::fixed(&config.fixed, &listener.name).protocol();
+        protocol.has_sasl && protocol.has_tls
+    });
+    let mut warnings = Vec::new();
+    for (port, setting) in [(Port::Schemas, "highwater.schemas.tls"), (Port::Http, "highwater.http.tls")] {
+        if encrypts_credentials && config.doors.row(&port).is_some_and(|door| !door.has_tls) {
+            warnings.push(format!(
+                "{port} takes passwords and tokens without TLS: set {setting}=true, unless a proxy in front of it has TLS"
+            ));
+        }
+    }
+    warnings
+}
+
 /// What protects less than its author may think, or keeps other nodes out.
 pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
     let mut warnings = Vec::from_iter(config.doors.warning());
@@ -89,6 +106,7 @@ pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
                 .to_owned(),
         );
     }
+    warnings.extend(credentials_in_clear(config));
     for user in Authorizer::super_users(&config.fixed) {
         if !user.starts_with("User:") || user.matches("User:").count() > 1 {
             warnings.push(format!(

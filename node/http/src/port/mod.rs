@@ -155,7 +155,7 @@ async fn meet(service: Arc<dyn Service>, mut stream: Box<dyn Stream>, host: IpAd
     }
     match timeout(HANDSHAKE_MAX, poll_fn(|cx| stream.poll_handshake(cx))).await {
         Ok(Ok(certified)) => {
-            attend(service, Box::new(stream), HttpClient { host, certified }, Some(seat)).await
+            attend(service, Box::new(stream), HttpClient { host, certified }, Some(seat)).await;
         }
         Ok(Err(error)) => service.port().tell_failed_handshake(host, &error),
         Err(error) => service.port().tell_failed_handshake(host, &error),

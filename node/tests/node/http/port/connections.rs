@@ -93,14 +93,20 @@ async fn a_certificate_writes_and_streams_over_tls() {
             .status
             .success()
     );
-    let broker = Serve::at(&dir.join("data"))
-        .args([dir.join("node-1.properties").to_str().unwrap(), "--http", "127.0.0.1:0"])
+    let serve = Serve::at(&dir.join("data")).args([
+        dir.join("node-1.properties").to_str().unwrap(),
+        "--http",
+        "127.0.0.1:0",
+    ]);
+    serve.start().says("the HTTP port takes passwords and tokens without TLS");
+    let broker = serve
         .set("highwater.http.tls=true")
         .set("listener.name.http.ssl.client.auth=requested")
         .set("listener.name.http.ssl.principal.mapping.rules=RULE:CN=billing/admin/")
         .start();
     let port = broker.told("http").unwrap().strip_prefix("https://127.0.0.1:").unwrap().parse().unwrap();
     broker.says(&format!("the HTTP port at 127.0.0.1:{port}, with TLS"));
+    assert!(!broker.log().contains("tokens without TLS"));
     let expect = async |user: &str, request: &str, wanted: &str| {
         let settings = std::fs::read_to_string(dir.join(format!("{user}.properties"))).unwrap();
         let mut stream = SecureDial::of_properties(&settings).unwrap().dial("127.0.0.1", port).await.unwrap();
