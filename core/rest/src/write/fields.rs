@@ -66,7 +66,7 @@ impl Reader<'_> {
 
     /// RFC 3339, or a count since 1970.
     pub(super) fn timestamp(&mut self) -> Result<Option<Timestamp>, Problem> {
-        const WHAT: &str = "a time from 1970 on, such as \"2026-11-22T19:30:05.250Z\"";
+        const WHAT: &str = "a time with its zone, such as \"2026-11-22T19:30:05.250Z\", or seconds or milliseconds since 1970";
         if self.null() {
             return Ok(None);
         }

@@ -82,6 +82,11 @@ fn a_refusal_names_the_place() {
         (r#"{"partition":1.5}"#, 422, "records[0].partition"),
         (r#"{"timestamp":"yesterday"}"#, 422, "records[0].timestamp"),
         (r#"{"headers":[{"name":"a","value":"!"}]}"#, 400, "records[0].headers[0].value"),
+        (
+            r#"{"timestamp":1800000000250000}"#,
+            422,
+            "records[0].timestamp (line 1, column 42): expected a time with its zone",
+        ),
         ("null", 422, "records[0] (line 1, column 13): expected an object, but found null"),
         (&deep, 400, "records[0].value (line 1, column 534): the JSON nests"),
         (&many, 413, "records[100000]"),
