@@ -128,17 +128,29 @@ pub(super) fn encode(scalar: &Type, logical: Option<Logical>, json: &Json, out: 
 /// As [`encode`], but a logical type also takes its stored value. For a decimal, a string means only that.
 pub(super) fn encode_standard(scalar: &Type, logical: Logical, json: &Json, out: &mut Vec<u8>) -> Option<()> {
     match (logical, json.as_str()) {
-        // As bytes, "12.50" would be stored as 2112952865.76, which its sender hardly means.
-        (Logical::Decimal { .. } | Logical::BigDecimal, Some(text)) if looks_like_a_fraction(text) => None,
-        (Logical::Decimal { .. } | Logical::BigDecimal, Some(_)) => encode(scalar, None, json, out),
+        (Logical::Decimal { .. } | Logical::BigDecimal, Some(text)) => {
+            if may_mean_a_number(text, logical) || !is_stored_decimal(&bytes_of(json, None, 0)?, logical) {
+                return None;
+            }
+            encode(scalar, None, json, out)
+        }
         _ => encode(scalar, Some(logical), json, out).or_else(|| encode(scalar, None, json, out)),
     }
 }
 
-fn looks_like_a_fraction(text: &str) -> bool {
+/// As bytes, "12.50" would be stored as over two billion, which its sender hardly means.
+fn may_mean_a_number(text: &str, logical: Logical) -> bool {
+    // Everyday amounts have bytes that look like one or two digits: 0.49 is "1". But without a scale, the readable form looks so, too.
+    let is_likely_bytes = text.len() <= 2 && matches!(logical, Logical::Decimal { scale: 1.., .. });
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
-    unsigned.split_once(['.', ',']).is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction))
+    !is_likely_bytes && text.strip_prefix('-').unwrap_or(text).split(['.', ',']).all(is_digits)
+}
+
+/// Whether consumers can convert these bytes.
+fn is_stored_decimal(bytes: &[u8], logical: Logical) -> bool {
+    let Logical::Decimal { precision, scale } = logical else { return readable(bytes, logical).is_some() };
+    !bytes.is_empty()
+        && Decimal::from_bytes(bytes, scale.into()).and_then(|it| it.rescaled(precision, scale)).is_some()
 }
 
 fn integer(json: &Json, logical: Option<Logical>) -> Option<i64> {
@@ -199,12 +211,20 @@ pub(super) fn expectation(scalar: &Type, logical: Option<Logical>) -> String {
         (Some(Logical::Uuid), _) => "a UUID such as \"123e4567-e89b-12d3-a456-426614174000\"",
         (Some(Logical::Date), _) => "a date such as \"2024-05-31\"",
         (Some(Logical::Duration), _) => "a duration such as \"P1M2DT3.5S\"",
-        (Some(time @ Logical::Time(_)), _) => return format!("a {time} such as \"13:45:00\""),
+        (Some(time @ Logical::Time(_)), _) => {
+            return format!("a {time} such as \"13:45:00\"{}", time::digits_limit(time));
+        }
         (Some(time @ Logical::Timestamp(_)), _) => {
-            return format!("a {time} with its offset, such as \"2024-05-31T13:45:00Z\"");
+            return format!(
+                "a {time} with its offset, such as \"2024-05-31T13:45:00Z\"{}",
+                time::digits_limit(time)
+            );
         }
         (Some(time @ Logical::LocalTimestamp(_)), _) => {
-            return format!("a {time} without an offset, such as \"2024-05-31T13:45:00\"");
+            return format!(
+                "a {time} without an offset, such as \"2024-05-31T13:45:00\"{}",
+                time::digits_limit(time)
+            );
         }
         (None, Shape::Primitive(Primitive::Null)) => "null",
         (None, Shape::Primitive(Primitive::Boolean)) => "true or false",

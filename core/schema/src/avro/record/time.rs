@@ -25,6 +25,12 @@ fn resolution(logical: Logical) -> Option<(i128, usize)> {
     }
 }
 
+/// For a message: how exact a time may be.
+pub(super) fn digits_limit(logical: Logical) -> String {
+    let digits = resolution(logical).map_or(0, |(_, digits)| digits);
+    format!(" (seconds have at most {digits} digits after the point)")
+}
+
 /// `None` if the number is no time of day, or lies outside of the years -9999 to 9999.
 pub(super) fn format(logical: Logical, stored: i64) -> Option<String> {
     let (unit, digits) = resolution(logical)?;

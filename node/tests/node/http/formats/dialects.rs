@@ -32,10 +32,21 @@ fn avro_is_given_in_its_standard_form_and_also_taken_in_the_plain_one() {
 
 #[test]
 fn a_decimal_in_quotes_is_not_taken_for_its_bytes() {
-    for json in [r#"{"f":"12.30"}"#, r#"{"f":"-12,5"}"#] {
-        let refusal = record_of(DECIMAL).encode_standard(json).unwrap_err().to_string();
+    for text in ["12.30", "-12,5", "100", "1,000.00", "", "above the precision"] {
+        let refusal =
+            record_of(DECIMAL).encode_standard(&format!(r#"{{"f":"{text}"}}"#)).unwrap_err().to_string();
         assert!(refusal.contains("without quotes"), "{refusal}");
     }
+    let whole = record_of(r#"{"type":"bytes","logicalType":"decimal","precision":9}"#);
+    let as_in_a_stream = whole.decode(b"\x02\x07").unwrap();
+    assert!(whole.encode_standard(&as_in_a_stream).is_err(), "{as_in_a_stream}");
+}
+
+#[test]
+fn a_time_that_is_too_exact_is_told_so() {
+    let schema = record_of(r#"{"type":"long","logicalType":"timestamp-millis"}"#);
+    let refusal = schema.encode_standard(r#"{"f":"2024-05-31T10:00:00.1239Z"}"#).unwrap_err().to_string();
+    assert!(refusal.contains("at most 3 digits"), "{refusal}");
 }
 
 #[test]
