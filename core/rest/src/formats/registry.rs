@@ -10,7 +10,7 @@ use highwater_schema::frame::SchemaId;
 use highwater_schema::json::{self, Json, write_string};
 use highwater_schema::limits::{REFERENCES_BYTES_MAX, REFERENCES_MAX};
 use highwater_schema::{Kind, Schema, Source};
-use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use std::collections::VecDeque;
 
 /// A call of the registry's API that is answered with one version of a subject.
@@ -282,7 +282,9 @@ fn encryption_rule(rule_set: &Json) -> Option<String> {
 }
 
 fn escaped(subject: &str) -> PercentEncode<'_> {
-    utf8_percent_encode(subject, NON_ALPHANUMERIC)
+    // The audit log shows the path, and people search it for a topic's name.
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(subject, ESCAPED)
 }
 
 fn text<'a>(object: &'a Json, key: &str) -> Option<&'a str> {

@@ -167,10 +167,15 @@ impl Schemas {
 
     /// Answers a call to the HTTP port with the rights of its user.
     pub async fn call(&self, call: SchemaCall) -> Response {
+        self.call_via("schema registry", call).await
+    }
+
+    /// The same for another port, which the audit log calls `via`.
+    pub async fn call_via(&self, via: &'static str, call: SchemaCall) -> Response {
         let actor = Actor {
             user: call.principal.clone(),
             from: call.host,
-            via: "schema registry".into(),
+            via: via.into(),
             client_id: None,
         };
         self.call_of(actor, call).await

@@ -8,6 +8,7 @@ pub(crate) use encode::{Encoded, Encoder, encode};
 
 use super::Gateway;
 use super::caller::Caller;
+use highwater_broker::config::HTTP_LISTENER;
 use highwater_broker::schemas::SchemaCall;
 use highwater_core::sync::Mutex;
 use highwater_rest::Problem;
@@ -62,7 +63,8 @@ impl Registry<'_> {
             host: self.caller.host(),
         };
         let schemas = self.gateway.node.schemas().clone();
-        let called = self.gateway.node_runtime.spawn(async move { schemas.call(call).await });
+        let called =
+            self.gateway.node_runtime.spawn(async move { schemas.call_via(HTTP_LISTENER, call).await });
         let Ok(Ok(response)) = timeout(self.patience, called).await else { return Err(no_answer()) };
         if response.body.len() <= QUICK_RESPONSE_BYTES_MAX {
             return question.answer(&response);

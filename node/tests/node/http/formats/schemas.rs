@@ -209,7 +209,11 @@ fn a_cached_schema_is_shown_only_to_those_who_may_read_its_subject() {
     let value = json!({"subject": "secret", "schema_id": id, "data": {"rider": 7}});
     root.v3(&value).ok();
     assert_eq!(ada.v3(&value).status, 403);
-    ada.v3(&json!({"type": "JSON", "data": 1})).ok();
+    ada.v3(&json!({"type": "AVRO", "schema": "\"int\"", "data": 1})).ok();
+    broker.says("POST /subjects/t-value/versions");
+    let is_audit_of_ada =
+        |line: &str| ["/subjects/t-value", "User:ada", "via=\"HTTP\""].iter().all(|part| line.contains(part));
+    assert!(broker.log().lines().any(is_audit_of_ada), "{}", broker.log());
     for _ in 0..2 {
         assert_eq!(root.read("from=earliest")["value"], json!({"rider": 7}));
         let hidden = ada.read("from=earliest");
