@@ -9,11 +9,12 @@
 
 use super::super::serve::PAGE_PORTS_BEHIND;
 use highwater_broker::config::{CLIENT_PORT, Loader};
-use highwater_core::config::{BROKER, Class};
+use highwater_core::config::{BROKER, Class, ConfigMap};
 use highwater_report::CliError;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::io;
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 /// Nodes beside the first five are no voters of the quorum: more voters only make it slower.
@@ -167,16 +168,15 @@ impl Layout {
         if node > voters {
             words.extend(["--set".into(), "process.roles=broker".into()]);
         }
-        let defaults = self.defaults()?;
-        for setting in defaults.iter().chain(&self.set) {
+        let said = self.said()?;
+        for setting in self.defaults(&said).iter().chain(&self.set).chain(&own_ports(&said, node)) {
             words.extend(["--set".into(), setting.into()]);
         }
         Ok(words)
     }
 
-    /// Three replicas of which two must have a record, as far as there are nodes, a schema registry, records over HTTP and
-    /// a web UI that acts, where nothing else is said.
-    fn defaults(&self) -> Result<Vec<String>, CliError> {
+    /// The settings of `--config` and `--set`.
+    fn said(&self) -> Result<ConfigMap, CliError> {
         let mut loader = Loader::new();
         if let Some(config) = &self.config {
             loader = loader.file(config).map_err(CliError::usage)?;
@@ -184,7 +184,12 @@ impl Layout {
         for setting in &self.set {
             loader = loader.set_argument(setting);
         }
-        let said = loader.finish().map_err(CliError::usage)?.fixed;
+        Ok(loader.finish().map_err(CliError::usage)?.fixed)
+    }
+
+    /// Three replicas of which two must have a record, as far as there are nodes, a schema registry, records over HTTP and
+    /// a web UI that acts, where nothing else is said.
+    fn defaults(&self, said: &ConfigMap) -> Vec<String> {
         let (replicas, in_sync) = (self.nodes.min(3), self.nodes.min(2));
         let defaults = [
             ("default.replication.factor", replicas),
@@ -207,8 +212,21 @@ impl Layout {
         {
             settings.push("highwater.admin.write=true".to_owned());
         }
-        Ok(settings)
+        settings
     }
+}
+
+/// A port that the settings name is that of the first node. The others take the ports after it.
+fn own_ports(said: &ConfigMap, node: u16) -> Vec<String> {
+    let own = |listener: &str| {
+        let (host, first) = said.get(listener)?.rsplit_once(':')?;
+        let port = first.parse::<NonZeroU16>().ok()?.checked_add(node - 1)?;
+        Some(format!("{listener}={host}:{port}"))
+    };
+    ["highwater.admin.listener", "highwater.schemas.listener", "highwater.http.listener"]
+        .into_iter()
+        .filter_map(own)
+        .collect()
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, CliError> {

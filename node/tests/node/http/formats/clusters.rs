@@ -1,7 +1,9 @@
-//! Test clusters have the port, and hand out its address.
+//! Test clusters and `dev` have the port, and hand out its address.
 
 use super::next_record;
+use crate::cluster::harness::DevCluster;
 use crate::http::client::{AVRO, Http, JSON};
+use crate::ports::cluster_ports;
 use highwater_test::{Cluster, Options};
 
 #[test]
@@ -53,4 +55,12 @@ fn an_id_that_a_node_has_seen_needs_no_leader_of_the_registry() {
     cluster.kill(2).unwrap();
     cluster.kill(3).unwrap();
     assert_eq!(misfit(), (422, 42203));
+}
+
+#[test]
+fn the_nodes_of_dev_count_up_from_a_chosen_port() {
+    let first = cluster_ports();
+    let cluster = DevCluster::start(&["--set", &format!("highwater.http.listener=127.0.0.1:{first}")]);
+    assert!(cluster.ready().contains(&format!(" http=http://127.0.0.1:{first} ")), "{}", cluster.ready());
+    Http::at(&format!("127.0.0.1:{}", first + 2)).get("/topics").ok();
 }
