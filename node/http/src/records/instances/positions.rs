@@ -39,6 +39,7 @@ impl Instance {
                 _ => lookups.entry(offsets::EARLIEST).or_default().push(at),
             }
         }
+        let begins_at_end = lookups.contains_key(&offsets::LATEST);
         for (time, partitions) in lookups {
             for (at, found) in self.list_offsets(&self.gateway.instances.client, &partitions, time).await? {
                 let Some(cursor) = self.progress.cursor(at) else { continue };
@@ -55,6 +56,10 @@ impl Instance {
                     Err(problem) => cursor.problem = Some(problem),
                 }
             }
+        }
+        if begins_at_end {
+            // Otherwise a successor would begin at a later end, and skip what this instance has not finished.
+            self.commit_automatically().await?;
         }
         committed.map(drop)
     }
