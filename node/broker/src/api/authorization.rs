@@ -354,8 +354,10 @@ impl<'a> Call<'a> {
         if is_node {
             conn.info.peer.set_ip(person.host);
             conn.state.identify(&self.broker.node, &conn.info, person.principal());
+            if person.is_in_web_ui() {
+                conn.state.audit = audit::History::of_web_ui();
+            }
             conn.state.person = Some(person);
-            conn.state.audit = audit::History::of_web_ui();
         }
         is_node
     }

@@ -36,15 +36,21 @@ pub enum Identity {
     Admin,
     /// From the node's own machine, where no password is needed.
     Local,
+    /// Not in the web UI: the owner of a consumer instance, named for the audit log. The HTTP port has checked its permissions.
+    OverHttp(String),
 }
 
 impl Person {
-    /// The request that names this person, its length first.
-    pub fn introduction(&self) -> Bytes {
+    /// The request that names this person.
+    pub fn request(&self) -> SaslAuthenticateRequest {
         let auth_bytes =
             [MAGIC, &postcard::to_allocvec(self).expect("postcard can write all of it")].concat().into();
-        request_frame(&SaslAuthenticateRequest { auth_bytes }, VERSION, 0, None)
-            .expect("a principal fits in a request")
+        SaslAuthenticateRequest { auth_bytes }
+    }
+
+    /// The same as a frame, its length first.
+    pub fn introduction(&self) -> Bytes {
+        request_frame(&self.request(), VERSION, 0, None).expect("a principal fits in a request")
     }
 
     /// Whether the answer to that, without its length, says that the connection now is the person's.
@@ -57,11 +63,11 @@ impl Person {
         postcard::from_bytes(bytes.strip_prefix(MAGIC)?).ok()
     }
 
-    /// The principal, if the person is one of the cluster's users.
+    /// The principal, if the person is a user whose ACLs the brokers check.
     pub fn user(&self) -> Option<&str> {
         match &self.identity {
             Identity::User(principal) => Some(principal),
-            Identity::Admin | Identity::Local => None,
+            Identity::Admin | Identity::Local | Identity::OverHttp(_) => None,
         }
     }
 
@@ -70,13 +76,18 @@ impl Person {
         self.user().unwrap_or(NODE).into()
     }
 
+    pub(crate) const fn is_in_web_ui(&self) -> bool {
+        !matches!(self.identity, Identity::OverHttp(_))
+    }
+
     pub(crate) fn actor(&self) -> Actor {
         let user = match &self.identity {
-            Identity::User(principal) => principal,
+            Identity::User(principal) | Identity::OverHttp(principal) => principal,
             Identity::Admin => "WebUI:admin",
             Identity::Local => "WebUI:local",
         };
-        Actor { user: user.into(), from: self.host, via: "web UI".into(), client_id: None }
+        let via = if self.is_in_web_ui() { "web UI" } else { "HTTP" };
+        Actor { user: user.into(), from: self.host, via: via.into(), client_id: None }
     }
 }
 

@@ -193,6 +193,9 @@ async fn streams_and_instances_end_with_their_permission_or_their_user() {
     let path = instance(&ada, "team").unwrap();
     ada.post(&format!("{path}/assignments"), V2, first_partition("a1")).ok();
     assert_eq!([bob.get(&format!("{path}/records")).status, bob.delete(&path).status], [404, 404]);
+    let reset = json!({ "offsets": [{ "topic": "a1", "partition": 0, "offset": 0 }] });
+    ada.post(&format!("{path}/offsets"), V2, reset.to_string()).ok();
+    broker.says(r#"action=OffsetCommit outcome=done user="User:ada" from=127.0.0.1 via="HTTP""#);
 
     as_root(&broker, "acl deny -u ada -o read --topic a1");
     root.append("a1", 0, &[b"2"]).await.unwrap();
