@@ -158,9 +158,14 @@ impl NodeSecurity {
                 }
                 if client.certified.is_none() && proofs.include_certificates() {
                     let port = access.port.to_ascii_lowercase();
-                    sentences.push(format!(
-                        "No certificate came. Clients can show one only if the node has highwater.{port}.tls=true."
-                    ));
+                    let setting = format!("highwater.{port}.tls");
+                    sentences.push(if self.view.fixed().get(&setting).is_some_and(|value| value == "true") {
+                        "No certificate came. Give your client one, as with curl's --cert.".to_owned()
+                    } else {
+                        format!(
+                            "No certificate came. Clients can show one only if the node has {setting}=true."
+                        )
+                    });
                 }
                 Err(Problem::new(Code::Unauthenticated, sentences.join(" ")))
             }
