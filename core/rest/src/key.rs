@@ -6,6 +6,22 @@
 use crate::formats::framed_string;
 use highwater_schema::json::{self, Value};
 use std::borrow::Cow;
+use std::fmt::Write;
+
+/// Whether a writer has sent this name as it is, or as the JSON string that the port makes of it. Other spellings have the same
+/// name, but compaction and consumers take each for another key.
+pub fn is_usual_spelling(sent: &[u8], name: &str) -> bool {
+    let mut quoted = String::new();
+    json::write_string(&mut quoted, name);
+    let mut stored = String::new();
+    for character in quoted.chars() {
+        match character.encode_utf16(&mut [0; 2]) {
+            [high, low] => write!(stored, "\\u{high:04X}\\u{low:04X}").expect("a string takes all text"),
+            _ => stored.push(character),
+        }
+    }
+    sent == name.as_bytes() || sent == stored.as_bytes()
+}
 
 /// The text of a key that is a JSON string or a string with a schema. Any other key is its own name.
 pub fn name(stored: &[u8]) -> Cow<'_, [u8]> {

@@ -8,6 +8,7 @@ pub mod fetches;
 pub(crate) mod gathering;
 pub mod left;
 pub(crate) mod listing;
+pub mod pauses;
 pub(crate) mod presence;
 pub(crate) mod scratches;
 pub mod throttle;

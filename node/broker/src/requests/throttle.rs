@@ -2,20 +2,17 @@
 //!
 //! Without any quota set, which is the rule, a request costs one relaxed load here and no lock.
 
+use super::pauses::{Pauses, Payer};
 use crate::runtime::clock::Clock;
 use highwater_core::config::BrokerConfig;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quota::{Client, QuotaKind, QuotaTable, Quotas};
-use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-
-/// Pauses that are over are forgotten whenever their number reaches a multiple of this.
-const PAUSES_PER_SWEEP: usize = 256;
 
 /// All quotas of a node.
 #[derive(Debug)]
@@ -24,8 +21,7 @@ pub struct Throttles {
     are_any: AtomicBool,
     are_requests_timed: AtomicBool,
     quotas: Mutex<Quotas>,
-    /// Until when users of the HTTP port wait. Muting a connection would not slow them down, since they open another.
-    pauses: Mutex<SortedMap<(QuotaKind, Arc<str>), Instant>>,
+    pauses: Mutex<Pauses>,
 }
 
 impl Throttles {
@@ -33,18 +29,24 @@ impl Throttles {
     pub fn new(clock: Clock, config: &BrokerConfig, image: &MetadataImage) -> Self {
         let quotas = Mutex::new(Quotas::new(config.quota_window, config.controller_quota_window));
         let (are_any, are_requests_timed) = (AtomicBool::new(false), AtomicBool::new(false));
-        let throttles = Self { clock, are_any, are_requests_timed, quotas, pauses: Mutex::default() };
+        let throttles = Self {
+            clock,
+            are_any,
+            are_requests_timed,
+            quotas,
+            pauses: Mutex::new(Pauses::new(config.quota_window)),
+        };
         throttles.configure(image);
         throttles
     }
 
     /// Takes the limits of a newer image.
     pub fn configure(&self, image: &MetadataImage) {
-        let table = QuotaTable::new(image.quotas());
+        let table = Arc::new(QuotaTable::new(image.quotas()));
         self.are_any.store(!table.is_empty(), Ordering::Relaxed);
         self.are_requests_timed.store(table.has(QuotaKind::Request), Ordering::Relaxed);
-        self.quotas.lock().set_table(Arc::new(table));
-        self.pauses.lock().clear();
+        self.quotas.lock().set_table(table.clone());
+        self.pauses.lock().start_over(table);
     }
 
     /// The time of this node.
@@ -74,26 +76,22 @@ impl Throttles {
         self.quotas.lock().unrecord(self.now(), kind, client, amount);
     }
 
-    /// Notes that a principal is to wait so long before it does more of this kind over HTTP.
-    pub fn pause(&self, kind: QuotaKind, principal: &Arc<str>, wait: Duration) {
-        if wait.is_zero() {
+    /// Counts what a caller of the HTTP port has used, in the unit of its quota.
+    pub fn charge_over_http(&self, kind: QuotaKind, payer: &Payer, amount: f64) {
+        if !self.are_any() {
             return;
         }
         let now = self.now();
-        let mut pauses = self.pauses.lock();
-        if pauses.len().is_multiple_of(PAUSES_PER_SWEEP) {
-            pauses.retain(|_, end| now < *end);
+        if payer.key.is_some() {
+            return self.pauses.lock().charge_key(now, kind, payer, amount);
         }
-        let end = pauses.entry((kind, principal.clone())).or_default();
-        *end = (now + wait).max(*end);
+        let wait = self.quotas.lock().record(now, kind, payer.client(), amount);
+        self.pauses.lock().pause_user(now, kind, payer, wait);
     }
 
-    /// What is left of that pause. A change of quotas ends it.
-    pub fn pause_left(&self, kind: QuotaKind, principal: &Arc<str>) -> Duration {
-        if !self.are_any() {
-            return Duration::ZERO;
-        }
-        self.pauses.lock().get(&(kind, principal.clone())).map_or(Duration::ZERO, |end| end.since(self.now()))
+    /// How long that caller waits before it does more of this kind. A change of quotas ends the pause.
+    pub fn pause_left(&self, kind: QuotaKind, payer: &Payer) -> Duration {
+        if self.are_any() { self.pauses.lock().left(self.now(), kind, payer) } else { Duration::ZERO }
     }
 
     /// Counts a new connection of an address; one that comes too soon is to be closed after the time in the error.

@@ -16,8 +16,9 @@ pub(crate) use rights::Rights;
 use crate::runtime::counters::Counters;
 use crate::view::{UNREGISTERED, View};
 use highwater_core::config::ConfigMap;
+use highwater_core::ids::BrokerId;
 use highwater_core::metadata::CHECKS_ACLS;
-use highwater_core::metadata::{Changes, MetadataImage, Record};
+use highwater_core::metadata::{BrokerState, Changes, MetadataImage, Record};
 use highwater_core::notices::Notices;
 use highwater_core::planted;
 use highwater_core::security::sasl::BearerValidator;
@@ -132,6 +133,18 @@ impl NodeSecurity {
              controller every client may change topics, settings and users: set \
              authorizer.class.name=StandardAuthorizer here, too"
         ))
+    }
+
+    /// A running broker that checks ACLs, if this node checks none.
+    pub fn stricter_broker(&self) -> Option<BrokerId> {
+        if self.has_acls() {
+            return None;
+        }
+        let image = self.view.image();
+        let mut running = image.brokers().filter(|(_, broker)| broker.state != BrokerState::Fenced);
+        running
+            .find(|(_, broker)| broker.features.iter().any(|feature| feature.name == CHECKS_ACLS))
+            .map(|(id, _)| id)
     }
 
     fn warn_of_ignored_acls(&self) {

@@ -1,6 +1,7 @@
 //! Limits on what callers hold at one time, such as streams: for the node, and for each user.
 
 use super::Caller;
+use highwater_broker::requests::pauses::Payer;
 use highwater_core::security::ANONYMOUS;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
@@ -20,9 +21,6 @@ pub(crate) struct Limit {
     pub(crate) setting: &'static str,
 }
 
-/// A principal and the key of its token, since all riders may share one principal.
-type Holder = (Arc<str>, Option<Arc<str>>);
-
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Allowance {
@@ -36,14 +34,14 @@ pub(crate) struct Allowance {
 #[derive(Debug, Default)]
 struct Held {
     total: usize,
-    by_holder: SortedMap<Holder, usize>,
+    by_holder: SortedMap<Payer, usize>,
 }
 
 /// A part of an [`Allowance`], which is given back when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Share {
     allowance: Arc<Allowance>,
-    holder: Holder,
+    holder: Payer,
     amount: usize,
 }
 
@@ -53,7 +51,7 @@ impl Allowance {
     }
 
     pub(crate) fn take(self: &Arc<Self>, caller: &Caller, amount: usize) -> Result<Share, Problem> {
-        let holder = (caller.principal().clone(), caller.bound_key().map(Arc::from));
+        let holder = caller.0.payer.clone();
         let mut share = Share { allowance: self.clone(), holder, amount: 0 };
         share.resize(amount)?;
         Ok(share)
@@ -65,7 +63,7 @@ impl Allowance {
     }
 
     /// Whether a holder may have `own`, and the node `total`.
-    fn check(&self, (principal, key): &Holder, own: usize, total: usize) -> Result<(), Problem> {
+    fn check(&self, Payer { principal, key }: &Payer, own: usize, total: usize) -> Result<(), Problem> {
         let Self { what, node, user, .. } = self;
         let own_max = match key {
             Some(_) => (user.max / BOUND_TOKEN_DIVISOR).max(BOUND_TOKEN_MIN).min(user.max),

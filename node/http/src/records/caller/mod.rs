@@ -11,10 +11,12 @@ pub(crate) use allowance::{Allowance, Limit, Share};
 
 use super::Gateway;
 use highwater_broker::node::Node;
+use highwater_broker::requests::pauses::Payer;
 use highwater_broker::security::{HttpClient, HttpCredentials, HttpLogin, Permissions};
 use highwater_core::metadata::{is_closed, is_internal};
 use highwater_core::security::sasl::KEY_CLAIM;
 use highwater_core::security::{ANONYMOUS, Operation, Resource, quoted};
+use highwater_rest::write::Draft;
 use highwater_rest::{Code, Problem, Query, Route, key};
 use std::fmt;
 use std::net::IpAddr;
@@ -30,6 +32,7 @@ pub(crate) struct Caller(Arc<Identified>);
 struct Identified {
     node: Arc<Node>,
     login: HttpLogin,
+    payer: Payer,
     host: IpAddr,
     permissions: Permissions,
 }
@@ -42,7 +45,7 @@ pub(crate) async fn identify(
     route: &Route,
     query: &Query,
 ) -> Result<Caller, Problem> {
-    require_present_metadata(&gateway.node)?;
+    require_cluster_rules(&gateway.node)?;
     let login = if gateway.access.needs_login {
         match query.bytes(URL_TOKEN) {
             Some(_) if credentials.is_some() => {
@@ -66,15 +69,25 @@ pub(crate) async fn identify(
     Ok(caller)
 }
 
-/// Metadata from before the node's start may lack a user, or have a permission that was taken away.
-fn require_present_metadata(node: &Node) -> Result<(), Problem> {
+/// Refuses while this node cannot decide as the others would. Metadata from before its start may have a revoked permission.
+fn require_cluster_rules(node: &Node) -> Result<(), Problem> {
     if node.security().is_informed() {
-        return Ok(());
+        return require_authorizer(node);
     }
     Err(Problem::new(
         Code::Unavailable,
         "This node has just started, and waits for its controller. Try again.",
     ))
+}
+
+/// Through this port a node reaches the partitions of all brokers, so it must not be a way around their ACLs.
+fn require_authorizer(node: &Node) -> Result<(), Problem> {
+    let Some(broker) = node.security().stricter_broker() else { return Ok(()) };
+    let message = format!(
+        "Broker {broker} checks ACLs, but this node has no authorizer. Use another node, or give this one the cluster's \
+         authorizer.class.name and other security settings."
+    );
+    Err(Problem::new(Code::Unavailable, message))
 }
 
 async fn log_in(
@@ -106,12 +119,13 @@ impl Caller {
     fn new(node: &Arc<Node>, login: HttpLogin, host: IpAddr) -> Self {
         let host = host.to_canonical();
         let permissions = Permissions::of_client(&login.principal, host, node.security());
-        Self(Arc::new(Identified { node: node.clone(), login, host, permissions }))
+        let payer = Payer { principal: login.principal.clone(), key: login.key.as_deref().map(Arc::from) };
+        Self(Arc::new(Identified { node: node.clone(), login, payer, host, permissions }))
     }
 
     /// The caller of one request that another node has authenticated.
     pub(crate) fn passed_on(node: &Arc<Node>, principal: Arc<str>, host: IpAddr) -> Result<Self, Problem> {
-        require_present_metadata(node)?;
+        require_cluster_rules(node)?;
         Ok(Self::new(node, HttpLogin::lasting(principal), host))
     }
 
@@ -181,6 +195,7 @@ impl Caller {
     }
 
     fn check_records(&self, operation: Operation, topic: &str) -> Result<(), Problem> {
+        require_authorizer(&self.0.node)?;
         self.check_login()?;
         self.check(operation, Resource::topic(topic))?;
         // A Kafka client finds the leaders first, and an ACL can deny just that.
@@ -191,14 +206,26 @@ impl Caller {
         Ok(())
     }
 
-    /// Whether the caller may write a record whose key is stored as these bytes.
+    /// Whether the caller may write a record as it has sent it, before a schema encodes its key.
+    pub(crate) fn check_sent(&self, draft: &Draft) -> Result<(), Problem> {
+        let Some(own) = self.bound_key() else { return Ok(()) };
+        let wish = match draft.record.key.as_deref() {
+            None => "write a record without a key",
+            Some(sent) if !key::is_usual_spelling(sent, own) => "write another key",
+            // A tombstone would not reach the key there.
+            Some(_) if draft.partition.is_some() => "choose a partition",
+            Some(_) => return Ok(()),
+        };
+        Err(self.beyond_key(own, wish))
+    }
+
+    /// Whether streams will take a key that is stored as these bytes for the caller's.
     pub(crate) fn check_key(&self, stored: Option<&[u8]>) -> Result<(), Problem> {
-        match (self.bound_key(), stored) {
-            (None, _) => Ok(()),
-            (Some(own), Some(stored)) if *key::name(stored) == *own.as_bytes() => Ok(()),
-            (Some(own), Some(_)) => Err(self.beyond_key(own, "write another key")),
-            (Some(own), None) => Err(self.beyond_key(own, "write a record without a key")),
+        let Some(own) = self.bound_key() else { return Ok(()) };
+        if stored.is_some_and(|stored| *key::name(stored) == *own.as_bytes()) {
+            return Ok(());
         }
+        Err(self.beyond_key(own, "write a key whose schema is not a plain string"))
     }
 
     /// The [name](key::name) of the key that a stream shows; `None` if it shows all.

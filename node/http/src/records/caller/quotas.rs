@@ -4,8 +4,7 @@
 
 use super::Caller;
 use highwater_broker::requests::throttle::Throttles;
-use highwater_broker::security::HTTP_CLIENT_ID;
-use highwater_core::quota::{Client, QuotaKind};
+use highwater_core::quota::QuotaKind;
 use highwater_rest::{Code, Problem};
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -19,7 +18,7 @@ impl Caller {
     pub(crate) async fn admit_write(&self, bytes: usize) -> Result<(), Problem> {
         let mut patience = WAIT_MAX;
         loop {
-            let pause = self.throttles().pause_left(QuotaKind::Produce, self.principal());
+            let pause = self.throttles().pause_left(QuotaKind::Produce, &self.0.payer);
             if pause.is_zero() {
                 self.charge(QuotaKind::Produce, bytes);
                 return Ok(());
@@ -37,7 +36,7 @@ impl Caller {
 
     /// How long the caller gets no records.
     pub(crate) fn read_pause(&self) -> Duration {
-        self.throttles().pause_left(QuotaKind::Fetch, self.principal())
+        self.throttles().pause_left(QuotaKind::Fetch, &self.0.payer)
     }
 
     /// Runs a handler under `request_percentage`. The time in which it waits is free.
@@ -46,15 +45,18 @@ impl Caller {
         if !throttles.are_requests_timed() {
             return handler.await;
         }
-        let pause = throttles.pause_left(QuotaKind::Request, self.principal());
+        let pause = throttles.pause_left(QuotaKind::Request, &self.0.payer).min(WAIT_MAX);
         if !pause.is_zero() {
             self.0.node.clock().sleep(pause).await;
         }
         poll_fn(|cx| {
             let began = throttles.now();
             let polled = handler.as_mut().poll(cx);
-            let wait = throttles.request(self.client(), throttles.now().since(began));
-            throttles.pause(QuotaKind::Request, self.principal(), wait);
+            throttles.charge_over_http(
+                QuotaKind::Request,
+                &self.0.payer,
+                throttles.now().since(began).as_secs_f64() * 100.0,
+            );
             polled
         })
         .await
@@ -71,16 +73,10 @@ impl Caller {
     }
 
     fn charge(&self, kind: QuotaKind, bytes: usize) {
-        let wait = self.throttles().bytes(kind, self.client(), bytes as u64);
-        self.throttles().pause(kind, self.principal(), wait);
+        self.throttles().charge_over_http(kind, &self.0.payer, bytes as f64);
     }
 
     fn throttles(&self) -> &Throttles {
         self.0.node.throttles()
-    }
-
-    fn client(&self) -> Client<'_> {
-        let principal = &**self.principal();
-        Client { user: principal.strip_prefix("User:").unwrap_or(principal), id: HTTP_CLIENT_ID }
     }
 }

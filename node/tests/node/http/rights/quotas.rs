@@ -3,7 +3,7 @@
 use super::*;
 
 /// Sets a quota for each user, or removes it.
-async fn set_default(root: &Client, key: &str, value: Option<f64>) {
+pub(super) async fn set_default(root: &Client, key: &str, value: Option<f64>) {
     let entity = EntityData { entity_type: "user".to_owned(), entity_name: None };
     let op = OpData { key: key.to_owned(), value: value.unwrap_or(0.0), remove: value.is_none() };
     let entry = AlterClientQuotasRequestEntryData { entity: vec![entity], ops: vec![op] };

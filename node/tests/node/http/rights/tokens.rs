@@ -191,3 +191,26 @@ fn streams_are_limited_for_each_key_and_end_with_their_token() {
     };
     assert_eq!(customer("r4").get(PATH).status, 503);
 }
+
+#[tokio::test]
+async fn a_bound_token_has_no_other_spelling_or_partition_and_a_quota_of_its_own() {
+    let (broker, _keys) = start(serve());
+    let rider = |key: &str| stranger(&broker).bearer(&bound(key));
+    let v3_path = v3_path(&broker, "t");
+    for spelling in ["\0\0\0\0\x01\x028", "\0abcd\"8\"", r#""\u0038""#].map(|key| BASE64_STANDARD.encode(key))
+    {
+        let v2 =
+            rider("8").post("/topics/t", BINARY, json!({ "records": [{ "key": spelling }] }).to_string());
+        let record = json!({ "key": { "type": "BINARY", "data": spelling } }).to_string();
+        assert_eq!([v2.status, rider("8").post(&v3_path, "application/json", record).status], [403, 403]);
+    }
+    assert_eq!(post(&rider("8"), "t", &json!([{ "key": 8, "partition": 0 }])).status, 403);
+    assert_eq!(post(&rider("8"), "t/partitions/0", &json!([{ "key": 8 }])).status, 403);
+    let write = |key: &str, bytes| {
+        post(&rider(key), "t", &json!([{ "key": key, "value": "x".repeat(bytes) }])).status
+    };
+    assert_eq!(write("Zü/\"\n\u{1f6f5}", 1), 200);
+
+    quotas::set_default(&connect(&broker, "root").await, "producer_byte_rate", Some(100.0)).await;
+    assert_eq!([write("a", 100_000), write("a", 1), write("b", 1), write("b", 1)], [200, 429, 200, 200]);
+}
