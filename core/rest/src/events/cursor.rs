@@ -13,8 +13,14 @@ use highwater_core::time::Timestamp;
 
 const VERSION: u8 = 1;
 
+/// Asks ListOffsets for the oldest offset.
+pub(super) const LOG_START: Timestamp = Timestamp(-2);
+
 /// Stands in place of the epoch if the number is a timestamp.
 const LOOKUP: i32 = -2;
+
+/// The same if it counts back from the end.
+const BEFORE_END: i32 = -3;
 
 /// The version, the topic's checksum, and for each partition the difference from the previous number, with an epoch.
 type Encoded = (u8, [u8; 4], Vec<(i64, i32)>);
@@ -27,11 +33,13 @@ pub enum Place {
     At(Offset, LeaderEpoch),
     /// At the offset that ListOffsets will give for this timestamp.
     Lookup(Timestamp),
+    /// This many offsets before the end, once a leader tells it.
+    BeforeEnd(i64),
 }
 
 impl Place {
     /// At the oldest record that is left.
-    pub const EARLIEST: Self = Self::Lookup(Timestamp(-2));
+    pub const EARLIEST: Self = Self::Lookup(LOG_START);
 
     /// At the beginning of a new partition. Unlike with [`Self::EARLIEST`], deleted records are a gap.
     pub const ZERO: Self = Self::At(Offset::ZERO, LeaderEpoch::NONE);
@@ -73,6 +81,7 @@ impl IdScope {
             let (number, epoch) = match place {
                 Place::At(offset, epoch) => (offset.0, epoch.0),
                 Place::Lookup(time) => (time.0, LOOKUP),
+                Place::BeforeEnd(count) => (*count, BEFORE_END),
             };
             (number.wrapping_sub(std::mem::replace(&mut previous, number)), epoch)
         });
@@ -99,9 +108,10 @@ impl IdScope {
             number = number.wrapping_add(difference);
             let place = match epoch {
                 LOOKUP => Place::Lookup(Timestamp(number)),
+                BEFORE_END => Place::BeforeEnd(number),
                 _ => Place::At(Offset(number), LeaderEpoch(epoch)),
             };
-            let is_valid = place == Place::EARLIEST || (number >= 0 && epoch >= LOOKUP);
+            let is_valid = place == Place::EARLIEST || (number >= 0 && epoch >= BEFORE_END);
             if !is_valid {
                 return Err(foreign());
             }

@@ -32,6 +32,8 @@ pub(super) struct Partition {
     /// The next offset that the reader fetches. While it is unknown, every stream of the partition is pinned.
     pub(super) head: Option<Offset>,
     pub(super) log_start: Offset,
+    /// The log reaches at least this far.
+    pub(super) verified_end: Offset,
     /// Where earlier epochs end in this leader's log, as far as streams have asked.
     pub(super) epoch_ends: SortedMap<LeaderEpoch, Offset>,
     /// The pinned streams that wait for the head to move.
@@ -171,6 +173,7 @@ impl Partition {
             leadership,
             head: None,
             log_start: Offset::ZERO,
+            verified_end: Offset::ZERO,
             epoch_ends: SortedMap::new(),
             waiters: SortedSet::new(),
             retry_at: Instant::ZERO,

@@ -3,10 +3,11 @@
 //! A stream queues only its name. What it needs is decided when its turn comes, and often another stream's answer has brought
 //! that already. So thousands of streams that resume together cost a few fetches.
 
+use super::feed::Partition;
 use super::pages::{Origin, Page};
-use super::stream::{Need, need};
+use super::stream::{Need, Stream, need};
 use super::{Effect, Hub, Source, StreamId, WaitCause, current_feed};
-use crate::events::Place;
+use crate::events::{Gap, GapCause, Place};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
@@ -41,6 +42,9 @@ pub enum Question {
     Offset { time: Timestamp, head: Offset },
     /// Where this epoch ends in the leader's log.
     EpochEnd(LeaderEpoch),
+    /// Whether this leader can have served this place. If so, the answer is the end of its log. If not, the cluster was
+    /// restored from a copy and uses epochs a second time: the answer is where the present epoch begins.
+    Verify(Offset, LeaderEpoch),
 }
 
 /// What a leader has answered.
@@ -117,7 +121,7 @@ impl Hub {
                 continue;
             }
             let need = stream.pinned.get(&index).map(|place| need(*place, partition, &self.shared.pages));
-            if let Some(Need::Answer(question)) = need {
+            if let Some(Need::Answer(question) | Need::Election(question)) = need {
                 return Some(Job { source: partition.source(&feed.name), question, stream: id });
             }
             stream.end_job(index);
@@ -150,11 +154,10 @@ impl Hub {
                 // A log that knows nothing of the epoch gives no reason to go back.
                 partition.epoch_ends.insert(epoch, if end < Offset::ZERO { Offset(i64::MAX) } else { end });
             }
-            (Question::Offset { time, head }, Answer::Offset(found)) => {
-                if let Some(stream) = &mut stream
-                    && stream.pinned.get(&index) == Some(&Place::Lookup(time))
-                {
-                    stream.move_to(partition, if found < Offset::ZERO { head } else { found });
+            (Question::Offset { .. } | Question::Verify(..), Answer::Offset(found)) => {
+                partition.verified_end = partition.verified_end.max(found);
+                if let Some(stream) = &mut stream {
+                    settle_place(stream, partition, job.question, found);
                 }
             }
         }
@@ -166,5 +169,27 @@ impl Hub {
             stream.note_obstacle(index, WaitCause::Unreadable(code), self.shared.now);
         }
         self.shared.effects.push(Effect::Wake(job.stream.serial));
+    }
+}
+
+/// Takes an answer about one stream's place, unless the stream has left that place.
+fn settle_place(stream: &mut Stream, partition: &Partition, question: Question, found: Offset) {
+    let index = partition.id.partition;
+    match (question, stream.pinned.get(&index).copied()) {
+        (Question::Offset { head, .. }, Some(Place::Lookup(_))) => {
+            stream.move_to(partition, if found < Offset::ZERO { head } else { found });
+        }
+        (Question::Offset { head, .. }, Some(Place::BeforeEnd(count))) => {
+            stream.move_to(partition, found.max(head.plus(-count)));
+        }
+        (Question::Verify(from, epoch), Some(place)) if place == Place::At(from, epoch) => {
+            if found < from {
+                stream.subscription.is_replay = true;
+                stream.setbacks.push(Gap { partition: index, from, to: found, cause: GapCause::Truncated });
+            } else {
+                stream.move_to(partition, from);
+            }
+        }
+        _ => {}
     }
 }

@@ -98,19 +98,32 @@ struct Shared {
     queues: Queues,
     effects: Vec<Effect>,
     now: Instant,
+    /// When the node was last out of contact with its cluster.
+    cut_off_at: Instant,
 }
 
 /// Time, effects and metadata.
 impl Hub {
     pub fn new(limits: MemoryLimits) -> Self {
         let pages = Pages::new(limits);
-        let shared = Shared { pages, queues: Queues::default(), effects: Vec::new(), now: Instant::ZERO };
+        let shared = Shared {
+            pages,
+            queues: Queues::default(),
+            effects: Vec::new(),
+            now: Instant::ZERO,
+            cut_off_at: Instant::ZERO,
+        };
         Self { feeds: SortedMap::new(), readers: SortedSet::new(), shared, serial: 0 }
     }
 
     /// Sets the time for the calls that follow.
     pub const fn set_time(&mut self, now: Instant) {
         self.shared.now = now;
+    }
+
+    /// The node's metadata may be out of date at this time.
+    pub const fn note_cut_off(&mut self) {
+        self.shared.cut_off_at = self.shared.now;
     }
 
     pub fn take_effects(&mut self) -> Vec<Effect> {

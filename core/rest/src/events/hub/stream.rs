@@ -5,6 +5,7 @@ use super::jobs::{Question, QueueId};
 use super::pages::{Page, Pages, hash};
 use super::waits::{PATIENCE, Wait, WaitCause};
 use super::{RETRY_PAUSE, Shared, StreamId};
+use crate::events::cursor::LOG_START;
 use crate::events::{Cursor, Gap, GapCause, Place, Selection};
 use crate::key;
 use highwater_core::batch::Record;
@@ -13,9 +14,13 @@ use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// One step looks at no more records than this, since it holds the lock of all streams.
 const SCANNED_MAX: usize = 16_384;
+
+/// A node that is in contact with its cluster hears of an election within this time.
+const ELECTION_NEWS_MAX: Duration = Duration::from_secs(4);
 
 /// About what a partition adds to each event's id.
 const ID_BYTES: usize = 6;
@@ -29,7 +34,7 @@ pub struct Subscription {
     pub selection: Selection,
     /// Clients take turns at the workers.
     pub client: Arc<str>,
-    /// It was asked to begin in the past, and has not caught up yet.
+    /// It began in the past or was sent back, and has not caught up yet.
     pub is_replay: bool,
 }
 
@@ -63,6 +68,8 @@ pub(super) struct Stream {
     /// At most one for each leader.
     jobs: Vec<OwnJob>,
     obstacles: SortedMap<PartitionIndex, Obstacle>,
+    /// Where its jobs have found that it must go back.
+    pub(super) setbacks: Vec<Gap>,
     /// What its jobs have fetched in search of its keys.
     pub(super) fetched_bytes: usize,
     /// They move here at the end of a page. If a quota held the stream back earlier, the page could be gone before it is read.
@@ -90,6 +97,8 @@ pub(super) enum Need<'a> {
     /// The head has to be found or to move. The cause is given if it lies with this stream.
     Head(Option<WaitCause>),
     Answer(Question),
+    /// The node has to hear of the place's epoch. If it does not, this is to be asked.
+    Election(Question),
     Jump(Gap),
     Read(&'a Page, Offset),
 }
@@ -99,10 +108,14 @@ pub(super) fn need<'a>(place: Place, partition: &Partition, pages: &'a Pages) ->
     let (offset, epoch) = match place {
         Place::At(offset, epoch) => (offset, epoch),
         Place::Lookup(time) => return Need::Answer(Question::Offset { time, head }),
+        Place::BeforeEnd(_) => return Need::Answer(Question::Offset { time: LOG_START, head }),
     };
     let jump = |to, cause| Need::Jump(Gap { partition: partition.id.partition, from: offset, to, cause });
     if epoch > partition.leadership.epoch {
-        return Need::Head(Some(WaitCause::NewerEpoch));
+        return Need::Election(Question::Verify(offset, epoch));
+    }
+    if epoch == partition.leadership.epoch && offset > head.max(partition.verified_end) {
+        return Need::Answer(Question::Verify(offset, epoch));
     }
     if epoch != LeaderEpoch::NONE && epoch < partition.leadership.epoch {
         match partition.epoch_ends.get(&epoch) {
@@ -147,6 +160,7 @@ impl Stream {
             turn,
             jobs: Vec::new(),
             obstacles: SortedMap::new(),
+            setbacks: Vec::new(),
             fetched_bytes: 0,
             searched_bytes: 0,
         }
@@ -182,6 +196,10 @@ impl Stream {
         shared: &mut Shared,
         bytes_max: usize,
     ) -> Step {
+        if let Some(gap) = self.setbacks.pop() {
+            self.move_to(&partitions[gap.partition.0 as usize], gap.to);
+            return Step::Gap(gap);
+        }
         for _ in 0..self.pinned.len() {
             let next = self.pinned.range(self.turn..).next().or_else(|| self.pinned.first_key_value());
             let Some((&index, &place)) = next else { break };
@@ -196,6 +214,7 @@ impl Stream {
                     }
                 }
                 Need::Answer(_) => self.ask(partition, shared),
+                Need::Election(_) => self.await_election(partition, shared),
                 Need::Jump(gap) => {
                     self.move_to(partition, gap.to);
                     return Step::Gap(gap);
@@ -225,9 +244,12 @@ impl Stream {
         if self.pinned.is_empty() {
             return Step::CaughtUp;
         }
-        let has_failed = self.obstacles.values().any(|it| matches!(it.cause, WaitCause::Unreadable(_)));
+        let must_ask_later = self
+            .obstacles
+            .values()
+            .any(|it| matches!(it.cause, WaitCause::Unreadable(_) | WaitCause::NewerEpoch));
         let mut waits = self.obstacles.values().map(|it| it.since).chain(self.jobs.iter().map(|it| it.since));
-        if has_failed || waits.any(|since| now.since(since) < PATIENCE) {
+        if must_ask_later || waits.any(|since| now.since(since) < PATIENCE) {
             Step::Blocked
         } else {
             Step::Waiting
@@ -281,6 +303,15 @@ impl Stream {
             self.pinned = SortedMap::new();
             self.obstacles = SortedMap::new();
             self.subscription.is_replay = false;
+        }
+    }
+
+    fn await_election(&mut self, partition: &Partition, shared: &mut Shared) {
+        let index = partition.id.partition;
+        match self.obstacles.get(&index).map(|it| it.since.max(shared.cut_off_at)) {
+            None => self.note_obstacle(index, WaitCause::NewerEpoch, shared.now),
+            Some(since) if shared.now.since(since) >= ELECTION_NEWS_MAX => self.ask(partition, shared),
+            Some(_) => {}
         }
     }
 

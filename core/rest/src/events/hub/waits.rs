@@ -40,9 +40,9 @@ impl fmt::Display for Wait {
             WaitCause::Leader(leader) => write!(f, "cannot be read from its leader, broker {leader}"),
             WaitCause::Transaction => f.write_str("has an open transaction, which holds back later records"),
             WaitCause::Ahead(offset) => write!(f, "has not reached offset {offset} yet"),
-            WaitCause::NewerEpoch => f.write_str(
-                "is older here than the last event id; if the cluster was restored from a copy, start without the id",
-            ),
+            WaitCause::NewerEpoch => {
+                f.write_str("was last read from a leader that this node has not heard of")
+            }
             WaitCause::Backlog => f.write_str("has older records that are still being fetched"),
             WaitCause::Unreadable(code) => write!(f, "has older records that cannot be read now: {code}"),
         }?;

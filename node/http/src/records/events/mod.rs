@@ -150,6 +150,9 @@ impl State {
 async fn tick(gateway: Arc<Gateway>) {
     let mut applied = None;
     while with_state(&gateway, |state| state.tick(&gateway.node.image(), &mut applied)) {
+        if !gateway.node.membership().holds_lease() {
+            gateway.streams.state.lock().hub.note_cut_off();
+        }
         tokio::time::sleep(TICK).await;
     }
 }

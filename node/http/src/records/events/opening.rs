@@ -113,21 +113,17 @@ async fn first_cursor(
     // One partition without a leader must not keep all new streams away. It begins where other streams stand, or else by the time.
     let mut cursor = everywhere(Place::Lookup(gateway.node.clock().timestamp()));
     let ends = list(gateway, topic, partitions, offsets::LATEST).await;
-    let needs_starts = count > 0 && ends.len() == partitions.len();
-    let starts =
-        if needs_starts { list(gateway, topic, partitions, offsets::EARLIEST).await } else { ends.clone() };
+    let led = Vec::from_iter(ends.keys().copied());
+    let starts = if count > 0 { list(gateway, topic, &led, offsets::EARLIEST).await } else { ends.clone() };
     for (partition, place) in &mut cursor.0 {
         match (starts.get(partition), ends.get(partition)) {
             (Some((start, _)), Some((end, epoch))) => {
-                *place = Place::At(end.plus(-count).max(*start), *epoch)
+                *place = Place::At(end.plus(-count).max(*start), *epoch);
             }
             _ if count == 0 => {
                 *place = gateway.streams.state.lock().hub.head(topic.id, *partition).unwrap_or(*place);
             }
-            _ => {
-                let message = format!("No leader tells where partition {partition} ends. Try again.");
-                return Err(Problem::new(Code::Unavailable, message));
-            }
+            _ => *place = Place::BeforeEnd(count),
         }
     }
     Ok(cursor)

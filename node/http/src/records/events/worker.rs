@@ -4,7 +4,7 @@ use super::link::{Link, decode};
 use super::{TICK, with_state};
 use crate::records::Gateway;
 use highwater_client::{ClientError, offsets};
-use highwater_core::ids::Offset;
+use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_rest::events::{Answer, Job, Page, Question, QueueId, Source};
@@ -37,6 +37,9 @@ async fn ask(gateway: &Gateway, link: &Link, job: &Job) -> Result<Answer, Client
         Question::EpochEnd(epoch) => {
             return link.epoch_end(gateway, &job.source, epoch).await.map(Answer::Offset);
         }
+        Question::Verify(offset, epoch) => {
+            return verify(gateway, link, &job.source, offset, epoch).await.map(Answer::Offset);
+        }
         Question::Offset { time, .. } => time,
         Question::Records(offset) => match page(gateway, link, &job.source, offset).await {
             Err(ClientError::Kafka(ErrorCode::OffsetOutOfRange, _)) => offsets::EARLIEST,
@@ -44,6 +47,24 @@ async fn ask(gateway: &Gateway, link: &Link, job: &Job) -> Result<Answer, Client
         },
     };
     offset(gateway, link, &job.source, time).await.map(Answer::Offset)
+}
+
+async fn verify(
+    gateway: &Gateway,
+    link: &Link,
+    source: &Source,
+    offset: Offset,
+    epoch: LeaderEpoch,
+) -> Result<Offset, ClientError> {
+    if epoch == source.epoch {
+        let log_end = link.epoch_end(gateway, source, epoch).await?;
+        // A log that knows nothing of the epoch gives no reason to go back.
+        if log_end >= offset || log_end < Offset::ZERO {
+            return Ok(log_end.max(offset));
+        }
+    }
+    let epoch_start = link.epoch_end(gateway, source, LeaderEpoch(source.epoch.0 - 1)).await?;
+    Ok(epoch_start.max(Offset::ZERO))
 }
 
 async fn page(gateway: &Gateway, link: &Link, source: &Source, offset: Offset) -> Result<Page, ClientError> {

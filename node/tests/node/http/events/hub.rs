@@ -1,7 +1,7 @@
 //! The hub against modelled logs, with late answers, elections, retention and little memory in random order.
 
 use highwater_core::batch::Record;
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::random::SplitMix64;
 use highwater_core::time::{Instant, Timestamp};
 use highwater_protocol::ErrorCode;
@@ -79,7 +79,7 @@ impl Follower {
                 self.seen.retain(|place, _| place.0 != partition.0 || place.1 < to.0);
             }
             Step::Gap(gap) => {
-                self.seen.extend((gap.from.0..gap.to.0).map(|at| ((gap.partition.0, at), None)))
+                self.seen.extend((gap.from.0..gap.to.0).map(|at| ((gap.partition.0, at), None)));
             }
             Step::CaughtUp | Step::Waiting => self.sleeps = true,
             Step::Scanned | Step::Blocked => return true,
@@ -96,7 +96,7 @@ impl Follower {
                 match seen.remove(&(partition, record.offset.0)) {
                     Some(None) => assert!(record.offset < offset(log.start), "a gap hides {record:?}"),
                     shown => {
-                        assert_eq!(shown.flatten(), is_followed.then_some(record.timestamp), "{record:?}")
+                        assert_eq!(shown.flatten(), is_followed.then_some(record.timestamp), "{record:?}");
                     }
                 }
             }
@@ -252,7 +252,11 @@ impl World {
             (Some(log), Question::EpochEnd(epoch)) => {
                 Answer::Offset(offset(log.epoch_ends[epoch.0 as usize]))
             }
-            (Some(_), Question::Offset { .. }) => unreachable!("all streams begin at an offset"),
+            (Some(log), Question::Verify(_, epoch)) if epoch > job.source.epoch => {
+                Answer::Offset(offset(log.epoch_ends.last().copied().unwrap_or(0)))
+            }
+            (Some(log), Question::Verify(..)) => Answer::Offset(offset(log.records.len())),
+            (Some(log), Question::Offset { .. }) => Answer::Offset(offset(log.start)),
         };
         Box::new(move |hub| hub.finish_job(&job, answer))
     }
@@ -266,7 +270,7 @@ impl World {
             1 => self.logs[partition].elect(2 * few),
             2 => {
                 self.logs[partition].start +=
-                    (self.logs[partition].records.len() - self.logs[partition].start) * few / 3
+                    (self.logs[partition].records.len() - self.logs[partition].start) * few / 3;
             }
             3 if self.logs.len() < 4 => self.logs.push(Log::default()),
             4 => {
@@ -371,5 +375,41 @@ fn a_search_for_a_key_is_charged_and_its_stuck_workers_hold_up_no_live_stream() 
     // Their workers never answer.
     world.hub.take_effects();
     world.write(99);
+    world.settle();
+}
+
+#[test]
+fn the_last_records_are_found_once_their_partition_has_a_leader() {
+    let mut world = World::new(1, 1 << 20, 100);
+    world.logs.truncate(1);
+    (0..5).for_each(|key| world.write(key));
+    world.hub.update_topic(TOPIC, &"t".into(), &[Leadership { leader: None, epoch: LeaderEpoch(0) }]);
+    world.follow(None);
+    world.followers[0].last_id = Cursor(vec![(PartitionIndex(0), Place::BeforeEnd(2))]);
+    // The check refuses these if they come again.
+    world.followers[0]
+        .seen
+        .extend(world.logs[0].records[..3].iter().map(|it| ((0, it.offset.0), Some(it.timestamp))));
+    world.reconnect(0);
+    world.logs[0].elect(0);
+    world.settle();
+}
+
+#[test]
+fn only_a_node_in_contact_with_its_cluster_doubts_an_id_of_an_unknown_epoch() {
+    let mut world = World::new(1, 1 << 20, 100);
+    world.logs.truncate(1);
+    (0..5).for_each(|key| world.write(key));
+    world.publish_metadata();
+    world.follow(None);
+    world.followers[0].last_id = Cursor(vec![(PartitionIndex(0), Place::At(Offset(3), LeaderEpoch(9)))]);
+    world.reconnect(0);
+    for _ in 0..20 {
+        world.hub.note_cut_off();
+        world.pass(Duration::from_secs(1));
+        world.work(0);
+        world.followers[0].step(&mut world.hub, 1);
+    }
+    assert_eq!(world.jobs, 0);
     world.settle();
 }

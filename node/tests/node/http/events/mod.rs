@@ -22,10 +22,14 @@ struct Node {
 
 impl Node {
     async fn start(partitions: i32, settings: &[&str]) -> Self {
-        let serve = Serve::ephemeral().args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
-        let broker = settings.iter().copied().fold(serve, Serve::set).start();
+        let node = Self::of(settings.iter().copied().fold(Serve::ephemeral(), Serve::set)).await;
+        node.kafka.create_topic("t", partitions, &[]).await;
+        node
+    }
+
+    async fn of(serve: Serve) -> Self {
+        let broker = serve.args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0"]).start();
         let kafka = Client::connect(broker.address()).await;
-        kafka.create_topic("t", partitions, &[]).await;
         Self { http: Http::at(broker.told("http").unwrap()), kafka, broker }
     }
 

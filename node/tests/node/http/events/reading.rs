@@ -191,3 +191,28 @@ async fn bad_requests_are_refused_with_a_status() {
     let id = node.follow("_=123&lastEventId=").last_id.unwrap();
     assert_eq!(node.http.with_header("Last-Event-ID", &id).get("/topics/u/events").status, 400);
 }
+
+#[tokio::test]
+async fn a_stream_goes_back_when_its_node_returns_from_an_older_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let [disk, copy] = ["disk", "copy"].map(|name| dir.path().join(name));
+    let node = Node::of(Serve::at(&disk)).await;
+    node.kafka.create_topic("t", 1, &[]).await;
+    node.write(0, "k", "kept");
+    node.broker.stop_cleanly();
+    assert!(std::process::Command::new("cp").arg("-a").args([&disk, &copy]).status().unwrap().success());
+    let node = Node::of(Serve::at(&disk)).await;
+    (0..2).for_each(|_| node.write(0, "k", "lost"));
+    let events = node.follow("");
+    node.broker.stop_cleanly();
+
+    let node = Node::of(Serve::at(&copy)).await;
+    node.write(0, "k", "new");
+    let mut events = node.resume("", &events);
+    // A single node keeps its leader epoch through a restart, so nothing tells where the two logs part.
+    assert_eq!(
+        next(&mut events, "gap").json(),
+        json!({ "partition": 0, "from": 3, "to": 0, "reason": "truncated" })
+    );
+    assert_eq!([value(&mut events), value(&mut events)], ["kept", "new"]);
+}
