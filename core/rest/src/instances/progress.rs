@@ -18,6 +18,8 @@ pub struct Cursor {
     position: Option<Position>,
     /// After all that the present poll has read.
     staged: Option<Position>,
+    /// The first position in each leader epoch that was read since the last seek.
+    epochs: Vec<Position>,
     committed: Option<Offset>,
     /// After the last record that is staged or in hand.
     unfinished: Option<Offset>,
@@ -27,6 +29,8 @@ pub struct Cursor {
     served_in: u64,
     /// Whether the position lies outside of the log.
     pub is_out_of_range: bool,
+    /// Reading from this offset meets a huge record.
+    pub huge_after: Option<Offset>,
     /// Why the last attempt to read has failed.
     pub problem: Option<Problem>,
 }
@@ -49,9 +53,10 @@ impl Cursor {
         self.position.is_none() || (self.is_out_of_range && !has_staged_records)
     }
 
-    /// Goes on at `offset`.
-    pub fn seek(&mut self, offset: Offset) {
-        self.position = Some(Position { offset, leader_epoch: LeaderEpoch::NONE });
+    /// Goes on at `position`.
+    pub fn seek(&mut self, position: Position) {
+        self.position = Some(position);
+        self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;
         self.problem = None;
@@ -124,6 +129,10 @@ impl Progress {
     pub fn stage(&mut self, partition: TopicPartition, last: Option<Offset>, next: Position) {
         let Some(cursor) = self.cursors.get_mut(&partition) else { return };
         cursor.staged = Some(next);
+        cursor.epochs.truncate(cursor.epochs.partition_point(|first| first.offset < next.offset));
+        if cursor.epochs.last().is_none_or(|first| first.leader_epoch != next.leader_epoch) {
+            cursor.epochs.push(next);
+        }
         if let Some(last) = last {
             cursor.unfinished = Some(last.plus(1));
             cursor.served_in = self.polls + 1;
@@ -189,6 +198,15 @@ impl Progress {
         let turns =
             self.cursors.iter().filter_map(|(at, cursor)| Some(((cursor.served_in, *at), cursor.next()?)));
         turns.collect::<SortedMap<_, _>>().into_iter().map(|((_, at), position)| (at, position)).collect()
+    }
+
+    /// An offset to commit, with the leader epoch of the record before it if this instance has read that. By the epoch a
+    /// successor notices that the log was truncated meanwhile (KIP-320).
+    pub fn with_epoch(&self, partition: TopicPartition, offset: Offset) -> Position {
+        let has_read = |cursor: &&Cursor| cursor.position.is_some_and(|end| offset <= end.offset);
+        let cursor = self.cursors.get(&partition).filter(has_read);
+        let first = cursor.and_then(|cursor| cursor.epochs.iter().rfind(|first| first.offset <= offset));
+        Position { offset, leader_epoch: first.map_or(LeaderEpoch::NONE, |first| first.leader_epoch) }
     }
 
     /// What a commit without offsets covers.

@@ -14,7 +14,7 @@ const TOPIC_BYTES_MAX: usize = 249;
 const TOPIC_NAME: &str = "the name of a topic: up to 249 letters, digits, '.', '_' and '-'";
 
 /// A partition, by the name of its topic.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NamedPartition {
     /// Its topic.
     pub topic: String,

@@ -3,17 +3,19 @@
 use super::messages::InstanceId;
 use super::{ANSWER_MAX, unavailable};
 use crate::records::Gateway;
+use highwater_broker::security::{Identity, Person};
 use highwater_client::messages::{
     ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
     OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
     TopicPartitions,
 };
-use highwater_client::{ClientError, Connection, ErrorCode, Request, Uuid};
+use highwater_client::{ClientError, Connection, ErrorCode, LeaderEpoch, Position, Request, Uuid};
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::random::mix;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::millis_i32;
 use highwater_rest::{Code, Problem};
+use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
 
@@ -23,11 +25,13 @@ const JOINING: i32 = 0;
 const OUTSIDE: i32 = -1;
 
 /// Offsets of a group, each with the client's metadata.
-pub(super) type Offsets = SortedMap<TopicPartition, (Offset, String)>;
+pub(super) type Offsets = SortedMap<TopicPartition, (Position, String)>;
 
 pub(super) struct Coordinator {
     gateway: Arc<Gateway>,
     group: String,
+    /// Who has created the instance, and from where.
+    owner: Person,
     connection: Option<Connection>,
     /// Requests fail at once for a while after a slow failure, so that polls go on without the coordinator.
     avoided_until: Instant,
@@ -36,7 +40,11 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(super) fn new(gateway: Arc<Gateway>, InstanceId { principal, group, name }: &InstanceId) -> Self {
+    pub(super) fn new(
+        gateway: Arc<Gateway>,
+        InstanceId { principal, group, name }: &InstanceId,
+        host: IpAddr,
+    ) -> Self {
         // An instance that is created again after its node's death is the same member, so it waits for no session timeout.
         let identity = principal.bytes().chain([0]).chain(name.bytes());
         let hash = identity.fold(0, |hash, byte| mix(hash ^ u64::from(byte)));
@@ -44,6 +52,7 @@ impl Coordinator {
         Self {
             gateway,
             group: group.clone(),
+            owner: Person { identity: Identity::OverHttp(principal.clone()), host },
             connection: None,
             avoided_until: Instant::now(),
             member_id,
@@ -112,12 +121,12 @@ impl Coordinator {
 
     pub(super) async fn commit(&mut self, offsets: &Offsets) -> Result<(), Problem> {
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
-        for (at, (offset, metadata)) in offsets {
+        for (at, (position, metadata)) in offsets {
             let partition = OffsetCommitRequestPartition {
                 partition_index: at.partition.0,
-                committed_offset: offset.0,
+                committed_offset: position.offset.0,
+                committed_leader_epoch: position.leader_epoch.0,
                 committed_metadata: Some(metadata.clone()),
-                ..Default::default()
             };
             let topic_id = Uuid(at.topic_id.0);
             match topics.last_mut() {
@@ -168,7 +177,11 @@ impl Coordinator {
                 for found in topic.partitions {
                     self.heed(found.error_code, None)?;
                     if found.committed_offset >= 0 {
-                        let committed = (Offset(found.committed_offset), found.metadata.unwrap_or_default());
+                        let position = Position {
+                            offset: Offset(found.committed_offset),
+                            leader_epoch: LeaderEpoch(found.committed_leader_epoch),
+                        };
+                        let committed = (position, found.metadata.unwrap_or_default());
                         offsets.insert(partition_of(topic.topic_id, found.partition_index), committed);
                     }
                 }
@@ -200,7 +213,13 @@ impl Coordinator {
         let instances = &self.gateway.instances;
         match self.connection.take() {
             Some(connection) if !connection.is_closed() => Ok(connection),
-            _ => Box::pin(instances.connect(instances.client.coordinator(&self.group).await?)).await,
+            _ => {
+                let connection =
+                    Box::pin(instances.connect(instances.client.coordinator(&self.group).await?)).await?;
+                // An earlier release answers with an error code, and names the node in its audit log.
+                connection.send(&self.owner.request()).await?;
+                Ok(connection)
+            }
         }
     }
 

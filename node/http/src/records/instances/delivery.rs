@@ -1,12 +1,14 @@
 //! The answer of a poll on its way to the client. Its records count as returned only when the connection has taken it.
 
 use super::CHARGE_BYTES_MAX;
+use super::decoding::{no_turn, try_turn};
 use crate::records::caller::{Caller, Share};
 use crate::records::{Chunks, Gateway, Response};
 use bytes::Bytes;
 use highwater_broker::peers::calls::Receipt;
 use highwater_rest::Problem;
 use std::task::{Context, Poll};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// A connection takes an answer of this size at once.
 const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -20,7 +22,9 @@ pub(super) fn deliver(
 ) -> Result<Response, Problem> {
     caller.check_login()?;
     let share = gateway.instances.sending.take(caller, body.len().min(CHARGE_BYTES_MAX))?;
-    let body = Bytes::from_owner(CountedBody { body, _share: share });
+    let is_huge = body.len() > CHARGE_BYTES_MAX;
+    let turn = is_huge.then(|| try_turn(&gateway.instances.huge_sending).ok_or_else(no_turn)).transpose()?;
+    let body = Bytes::from_owner(CountedBody { body, _share: share, _turn: turn });
     if body.len() > SMALL_BYTES_MAX {
         return Ok(Response::stream(
             media,
@@ -35,6 +39,7 @@ pub(super) fn deliver(
 struct CountedBody {
     body: Bytes,
     _share: Share,
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 impl AsRef<[u8]> for CountedBody {

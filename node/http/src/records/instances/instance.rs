@@ -4,7 +4,7 @@ use super::coordinator::{Coordinator, Offsets, partitions_lost};
 use super::fetches::Fetches;
 use super::home::{Request, Seat};
 use super::messages::Answer;
-use super::source::{Source, check_group, name_of, resolve};
+use super::source::{Origins, Source, check_group, name_of, resolve};
 use super::{BACKOFF, unavailable};
 use crate::records::Gateway;
 use crate::records::caller::Caller;
@@ -41,6 +41,7 @@ pub(super) struct Instance {
     /// The metadata of the time when the source was chosen.
     pub(super) image_at_start: Arc<MetadataImage>,
     pub(super) progress: Progress,
+    pub(super) origins: Origins,
     pub(super) coordinator: Coordinator,
     pub(super) fetches: Fetches,
     /// Tells whether the answer of the last poll was sent whole.
@@ -53,12 +54,13 @@ pub(super) struct Instance {
 impl Instance {
     pub(super) fn new(gateway: Arc<Gateway>, caller: Caller, settings: Settings, seat: Seat) -> Self {
         Self {
-            coordinator: Coordinator::new(gateway.clone(), &seat.id),
+            coordinator: Coordinator::new(gateway.clone(), &seat.id, caller.host()),
             source: Source::Nothing,
             image_at_start: gateway.node.image(),
             progress: Progress::default(),
             fetches: Fetches::default(),
             heartbeat_due: Instant::now(),
+            origins: Origins::default(),
             delivery: None,
             has_warned: false,
             gateway,
@@ -157,7 +159,7 @@ impl Instance {
             loop {
                 match Box::pin(self.attempt(command)).await {
                     Err(problem) if problem.status == 404 && began.elapsed() < METADATA_LAG_MAX => {
-                        last = problem
+                        last = problem;
                     }
                     Err(problem) if problem.is_retriable() && !self.seat.is_lost() => last = problem,
                     outcome => return outcome,
@@ -247,11 +249,23 @@ impl Instance {
         };
         let image = self.gateway.node.image();
         let mut offsets = Offsets::new();
+        let mut outdated = None;
         for NamedOffset { partition, offset, metadata } in named {
             self.caller.check_read(&partition.topic)?;
-            offsets.insert(resolve(&image, partition)?, (*offset, metadata.clone()));
+            let at = resolve(&image, partition)?;
+            if self.origins.is_outdated(partition, at.topic_id) {
+                outdated = Some(partition);
+            } else {
+                offsets.insert(at, (self.progress.with_epoch(at, *offset), metadata.clone()));
+            }
         }
-        self.commit(offsets).await
+        self.commit(offsets).await?;
+        let Some(partition) = outdated else { return Ok(()) };
+        let message = format!(
+            "The offset for {partition} was not committed: the topic was deleted and created again since this instance read it. \
+             Forget the offsets of the old topic, and poll again. Those of other topics were committed."
+        );
+        Err(Problem::new(Code::IllegalState, message))
     }
 
     async fn show_committed(&mut self, named: Vec<NamedPartition>) -> Result<String, Problem> {
@@ -260,8 +274,8 @@ impl Instance {
         let partitions = Vec::from_iter(named.iter().filter_map(|it| resolve(&image, it).ok()));
         let mut committed = self.coordinator.committed(&partitions).await?;
         let with_offset = |at| {
-            let (offset, metadata) = committed.remove(&at)?;
-            Some(NamedOffset { partition: name_of(&image, at)?, offset, metadata })
+            let (position, metadata) = committed.remove(&at)?;
+            Some(NamedOffset { partition: name_of(&image, at)?, offset: position.offset, metadata })
         };
         Ok(offsets_json(&Vec::from_iter(partitions.into_iter().filter_map(with_offset))))
     }

@@ -136,7 +136,10 @@ impl Instance {
         offsets.retain(|(at, _)| {
             image.topic_by_id(at.topic_id).is_some_and(|topic| may_read(&self.caller, &topic.name))
         });
-        offsets.into_iter().map(|(at, offset)| (at, (offset, String::new()))).collect()
+        offsets
+            .into_iter()
+            .map(|(at, offset)| (at, (self.progress.with_epoch(at, offset), String::new())))
+            .collect()
     }
 
     pub(super) fn commit(&mut self, offsets: Offsets) -> Step<'_> {
@@ -145,9 +148,9 @@ impl Instance {
                 return Ok(());
             }
             self.coordinator.commit(&offsets).await?;
-            for (at, (offset, _)) in offsets {
+            for (at, (position, _)) in offsets {
                 if let Some(cursor) = self.progress.cursor(at) {
-                    cursor.note_commit(offset);
+                    cursor.note_commit(position.offset);
                 }
             }
             Ok(())

@@ -8,6 +8,7 @@
 //! coordinator, which need not have an HTTP port. Requests take the same way if entrance and home are one node.
 
 mod coordinator;
+mod decoding;
 mod delivery;
 mod entrance;
 mod fetches;
@@ -47,6 +48,8 @@ const MEMORY_BYTES_MAX: usize = 128 << 20;
 const CHARGE_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The most large fetches under way. Further ones are small.
 const LARGE_FETCHES_MAX: usize = 32;
+/// Each may meet a huge record before its size is known.
+const DECOMPRESSIONS_MAX: usize = 2;
 
 /// The instances of one node, and where it has found others.
 #[derive(Debug)]
@@ -58,6 +61,10 @@ pub(crate) struct Instances {
     reading: Arc<Allowance>,
     sending: Arc<Allowance>,
     large_fetches: Semaphore,
+    decompressions: Semaphore,
+    /// One permit each: for a huge record of an instance here, and for a huge answer to a client here.
+    huge_reading: Arc<Semaphore>,
+    huge_sending: Arc<Semaphore>,
 }
 
 impl Instances {
@@ -85,6 +92,9 @@ impl Instances {
             reading: memory("bytes in running polls"),
             sending: memory("bytes in unread answers of polls"),
             large_fetches: Semaphore::new(LARGE_FETCHES_MAX),
+            decompressions: Semaphore::new(DECOMPRESSIONS_MAX),
+            huge_reading: Arc::new(Semaphore::new(1)),
+            huge_sending: Arc::new(Semaphore::new(1)),
         }
     }
 

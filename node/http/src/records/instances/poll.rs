@@ -1,23 +1,23 @@
 //! `GET records`: fetches until there is something to hand out, or the time is over.
 
+use super::decoding::{Decoded, Undecoded, decode, no_turn, show, unreadable};
 use super::fetches::{Arrived, Order};
 use super::instance::Instance;
 use super::messages::Answer;
 use super::source::{Source, check_group, may_read, name_of, resolve};
 use super::{BACKOFF, CHARGE_BYTES_MAX, POLL_WAIT_MAX, unavailable};
 use crate::records::caller::Share;
-use crate::records::formats;
 use bytes::Bytes;
 use highwater_broker::peers::calls::Reply;
 use highwater_client::messages::PartitionData;
 use highwater_client::{ErrorCode, LeaderEpoch, Position};
-use highwater_core::client::consumer::{Fetched, read_committed_within};
-use highwater_core::ids::{Offset, ProducerId, TopicPartition};
+use highwater_core::client::consumer::memory_of;
+use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::SortedMap;
-use highwater_rest::formats::StoredRecord;
 use highwater_rest::instances::{NamedPartition, PollLimits};
 use highwater_rest::{Code, Problem};
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
 /// An answer ends with the record that reaches this size.
@@ -45,6 +45,8 @@ struct Draft {
     bytes_max: usize,
     is_full: bool,
     memory: Share,
+    /// Held while it has a huge record.
+    turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Instance {
@@ -59,8 +61,12 @@ impl Instance {
                 if draft.records > 0 {
                     self.caller.charge_read(draft.json.len());
                 }
-                self.delivery =
-                    Some(tokio::spawn(Answer::records(self.settings.format).send(reply, draft.json.into())));
+                let sent = Answer::records(self.settings.format).send(reply, draft.json.into());
+                let turn = draft.turn;
+                self.delivery = Some(tokio::spawn(async move {
+                    let _turn = turn;
+                    sent.await
+                }));
             }
             Err(problem) => {
                 self.progress.take_back();
@@ -92,6 +98,7 @@ impl Instance {
             bytes_max: limits.bytes_max,
             is_full: false,
             memory,
+            turn: None,
         };
         let mut group_problem = None;
         let mut waits = false;
@@ -213,10 +220,14 @@ impl Instance {
             if asked != position || draft.is_full {
                 continue;
             }
+            let records_before = draft.records;
             let taken = match data {
                 Ok(data) => self.take_partition(at, &named, position, data, draft).await,
                 Err(problem) => Err(problem),
             };
+            if draft.records > records_before {
+                self.origins.note(&image, &named, at.topic_id);
+            }
             self.progress.note_problem(at, taken.err());
             has_advanced |= self.progress.cursors()[&at].next() != Some(position);
         }
@@ -235,6 +246,11 @@ impl Instance {
     ) -> Result<(), Problem> {
         match data.error_code {
             ErrorCode::None => {}
+            // This is also the answer to an epoch that the leader does not know, such as one of another cluster.
+            ErrorCode::OffsetOutOfRange if position.leader_epoch != LeaderEpoch::NONE => {
+                self.progress.stage(at, None, without_epoch(position.offset));
+                return Ok(());
+            }
             ErrorCode::OffsetOutOfRange => {
                 self.progress.note_out_of_range(at);
                 self.heartbeat_due = Instant::now();
@@ -242,7 +258,7 @@ impl Instance {
             }
             ErrorCode::CorruptMessage if data.readable_from > position.offset.0 => {
                 let why = format!("they are damaged, and the next readable offset is {}", data.readable_from);
-                return Err(unreadable(named, position, &why));
+                return Err(unreadable(named, position.offset, &why));
             }
             code => return Err(unavailable(format!("The leader of {named} answers {code}"))),
         }
@@ -255,28 +271,36 @@ impl Instance {
             );
             return Ok(());
         }
-        let Some(batches) = data.records.filter(|batches| !batches.is_empty()) else { return Ok(()) };
-        let aborted = data.aborted_transactions.unwrap_or_default();
-        let aborted =
-            aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
+        if data.records.as_ref().is_none_or(Bytes::is_empty) {
+            return Ok(());
+        }
         let bytes_max = self.bytes_to_read(draft);
         draft.count_memory(bytes_max)?;
-        let fetched = self
-            .gateway
-            .apart_for(&self.caller, move || read_committed_within(batches, position, aborted, bytes_max))
-            .await?;
-        let fetched = fetched.map_err(|error| unreadable(named, position, &error.to_string()))?;
-        self.take_records(at, named, fetched, draft).await
+        let Some(cursor) = self.progress.cursor(at) else { return Ok(()) };
+        let is_huge = cursor.huge_after == Some(position.offset);
+        match decode(&self.gateway, &self.caller, data, position, bytes_max, is_huge).await {
+            Ok(decoded) => self.take_records(at, named, decoded, draft).await,
+            Err(Undecoded::NoTurn) => {
+                cursor.huge_after = Some(position.offset);
+                Err(no_turn())
+            }
+            Err(Undecoded::Malformed(error)) => Err(unreadable(named, position.offset, &error.to_string())),
+            Err(Undecoded::Failed(problem)) => Err(problem),
+        }
     }
 
     async fn take_records(
         &mut self,
         at: TopicPartition,
         named: &NamedPartition,
-        fetched: Fetched,
+        decoded: Decoded,
         draft: &mut Draft,
     ) -> Result<(), Problem> {
-        for record in &fetched.records {
+        draft.turn = draft.turn.take().or(decoded.turn);
+        // The records, and their JSON.
+        let needed = 3 * decoded.records.iter().map(|(record, _)| memory_of(record)).sum::<usize>();
+        draft.count_memory(needed)?;
+        for (record, next) in &decoded.records {
             let bytes =
                 record.key.as_ref().map_or(0, Bytes::len) + record.value.as_ref().map_or(0, Bytes::len);
             // The first record goes out whatever its size, or it would block its partition.
@@ -284,24 +308,16 @@ impl Instance {
             if draft.is_full {
                 return Ok(());
             }
-            let stored = StoredRecord {
-                topic: &named.topic,
-                partition: named.index.0,
-                offset: record.offset.0,
-                timestamp: record.timestamp.0,
-                key: record.key.as_deref(),
-                value: record.value.as_deref(),
-                headers: &record.headers,
-            };
             let before = draft.json.len();
             if draft.records > 0 {
                 draft.json.push(b',');
             }
-            let shown = formats::show(
+            let shown = show(
                 &self.gateway,
                 &self.caller,
                 self.settings.format.into(),
-                stored,
+                named,
+                record,
                 &mut draft.json,
             )
             .await;
@@ -310,13 +326,12 @@ impl Instance {
             draft.bytes += bytes;
             draft.is_full =
                 draft.records >= self.settings.poll_records_max || draft.json.len() >= ANSWER_BYTES_MAX;
-            self.progress.stage(at, Some(record.offset), without_epoch(record.offset.plus(1)));
+            self.progress.stage(at, Some(record.offset), *next);
             if before / TURN_BYTES != draft.json.len() / TURN_BYTES {
-                draft.is_full |= draft.count_memory(DECODED_BYTES_MAX).is_err();
                 tokio::task::yield_now().await;
             }
         }
-        self.progress.stage(at, None, fetched.position);
+        self.progress.stage(at, None, decoded.end);
         Ok(())
     }
 }
@@ -327,14 +342,6 @@ impl Draft {
     }
 }
 
-const fn without_epoch(offset: Offset) -> Position {
+pub(super) const fn without_epoch(offset: Offset) -> Position {
     Position { offset, leader_epoch: LeaderEpoch::NONE }
-}
-
-fn unreadable(named: &NamedPartition, position: Position, why: &str) -> Problem {
-    let message = format!(
-        "The records of {named} from offset {} on cannot be read: {why}. To skip them, POST to the instance's /positions.",
-        position.offset
-    );
-    Problem::new(Code::Kafka, message)
 }

@@ -2,10 +2,11 @@
 
 use super::fetches::Fetches;
 use super::instance::{Instance, Step};
+use super::poll::without_epoch;
 use super::source::{name_of, resolve};
 use super::{client_options, unavailable};
 use crate::records::Client;
-use highwater_client::{Lane, offsets};
+use highwater_client::{Lane, Position, offsets};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
@@ -30,9 +31,9 @@ impl Instance {
             let is_new = !cursor.is_out_of_range && self.image_at_start.partition(at).is_none();
             match (committed.as_ref().map(|offsets| offsets.get(&at)), self.settings.reset) {
                 (Err(problem), _) => cursor.problem = Some(problem.clone()),
-                (Ok(Some((offset, _))), _) if !cursor.is_out_of_range => {
-                    cursor.seek(*offset);
-                    cursor.note_commit(*offset);
+                (Ok(Some((position, _))), _) if !cursor.is_out_of_range => {
+                    cursor.seek(*position);
+                    cursor.note_commit(position.offset);
                 }
                 (_, OffsetReset::None) => cursor.problem = Some(no_position(&named, cursor.is_out_of_range)),
                 (_, OffsetReset::Latest) if !is_new => lookups.entry(offsets::LATEST).or_default().push(at),
@@ -43,7 +44,8 @@ impl Instance {
         for (time, partitions) in lookups {
             for (at, found) in self.list_offsets(&self.gateway.instances.client, &partitions, time).await? {
                 let Some(cursor) = self.progress.cursor(at) else { continue };
-                if let (true, Ok(offset), Some(named)) = (cursor.is_out_of_range, &found, name_of(&image, at))
+                if let (true, Ok(Position { offset, .. }), Some(named)) =
+                    (cursor.is_out_of_range, &found, name_of(&image, at))
                 {
                     tracing::info!(
                         group = self.seat.id.group,
@@ -52,7 +54,7 @@ impl Instance {
                     );
                 }
                 match found {
-                    Ok(offset) => cursor.seek(offset),
+                    Ok(position) => cursor.seek(position),
                     Err(problem) => cursor.problem = Some(problem),
                 }
             }
@@ -71,7 +73,7 @@ impl Instance {
         for (named, target) in targets {
             let at = self.require_assigned(named).await?;
             match *target {
-                SeekTarget::Offset(offset) => found.push((at, offset)),
+                SeekTarget::Offset(offset) => found.push((at, without_epoch(offset))),
                 SeekTarget::Time(time) => lookups.entry(time).or_default().push(at),
                 SeekTarget::Beginning => lookups.entry(offsets::EARLIEST).or_default().push(at),
                 SeekTarget::End => lookups.entry(offsets::LATEST).or_default().push(at),
@@ -81,16 +83,18 @@ impl Instance {
         let client = self.gateway.new_client(client_options());
         // LATEST is negative, so it comes after the times that may fall back to it.
         while let Some((time, partitions)) = lookups.pop_last() {
-            for (at, offset) in self.list_offsets(&client, &partitions, time).await? {
-                match offset? {
-                    Offset(..0) if time.0 >= 0 => lookups.entry(offsets::LATEST).or_default().push(at),
-                    offset => found.push((at, offset)),
+            for (at, position) in self.list_offsets(&client, &partitions, time).await? {
+                match position? {
+                    Position { offset: Offset(..0), .. } if time.0 >= 0 => {
+                        lookups.entry(offsets::LATEST).or_default().push(at)
+                    }
+                    position => found.push((at, position)),
                 }
             }
         }
-        for (at, offset) in found {
+        for (at, position) in found {
             if let Some(cursor) = self.progress.cursor(at) {
-                cursor.seek(offset);
+                cursor.seek(position);
             }
         }
         self.fetches = Fetches::default();
@@ -117,7 +121,7 @@ impl Instance {
         client: &'a Client,
         partitions: &[TopicPartition],
         time: Timestamp,
-    ) -> Step<'a, Vec<(TopicPartition, Result<Offset, Problem>)>> {
+    ) -> Step<'a, Vec<(TopicPartition, Result<Position, Problem>)>> {
         let image = self.gateway.node.image();
         let named = Vec::from_iter(partitions.iter().filter_map(|at| Some((*at, name_of(&image, *at)?))));
         let lanes = Vec::from_iter(
@@ -133,8 +137,11 @@ impl Instance {
             let listed =
                 listed.map_err(|error| unavailable(format!("The leaders cannot be found: {error}")))?;
             let outcomes = named.into_iter().zip(&lanes).map(|((at, named), lane)| {
-                let offset = listed.offsets.get(lane).map(|found| found.offset);
-                (at, offset.ok_or_else(|| unavailable(format!("No leader tells the offsets of {named}"))))
+                let position = listed
+                    .offsets
+                    .get(lane)
+                    .map(|found| Position { offset: found.offset, leader_epoch: found.leader_epoch });
+                (at, position.ok_or_else(|| unavailable(format!("No leader tells the offsets of {named}"))))
             });
             Ok(outcomes.collect())
         })

@@ -2,11 +2,11 @@
 
 use crate::records::Gateway;
 use crate::records::caller::Caller;
-use highwater_core::ids::TopicPartition;
+use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Operation, Resource};
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_rest::instances::{NamedPartition, Topics};
 use highwater_rest::{Code, Problem};
 use std::sync::Arc;
@@ -109,6 +109,26 @@ impl Matches {
         }
         self.seen = Some(image);
         Ok(())
+    }
+}
+
+/// The id that each topic had when records of a partition were last returned. Clients know topics only by name.
+#[derive(Default)]
+pub(super) struct Origins(SortedMap<NamedPartition, TopicId>);
+
+impl Origins {
+    pub(super) fn note(&mut self, image: &MetadataImage, named: &NamedPartition, topic: TopicId) {
+        /// Deleted topics are forgotten whenever the map has grown to a multiple of this.
+        const PRUNING_STEP: usize = 4096;
+        let is_new = self.0.insert(named.clone(), topic).is_none();
+        if is_new && self.0.len().is_multiple_of(PRUNING_STEP) {
+            self.0.retain(|named, _| image.topic(&named.topic).is_some());
+        }
+    }
+
+    /// Whether the client's offsets in this partition are those of an earlier topic.
+    pub(super) fn is_outdated(&self, named: &NamedPartition, present: TopicId) -> bool {
+        self.0.get(named).is_some_and(|origin| *origin != present)
     }
 }
 

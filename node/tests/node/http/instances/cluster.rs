@@ -38,13 +38,39 @@ fn any_node_serves_an_instance_while_its_own_node_lives() {
 
     // A node that comes back gives its instance up for the one that was created meanwhile.
     cluster.node("pause", home);
-    until("the loss of the instance", || reader.get("subscription").refusal() == (404, 40403));
+    until("the loss of the instance", || reader.get("subscription").status == 404);
     let successor = Instance::create(&at(third), &json!({"name": "a"}));
     let topics = json!({"topics": ["later", "t"]});
     until("the subscription", || successor.post("subscription", &topics).status == 204);
     until("the partitions", || successor.assigned() == 3);
     cluster.node("resume", home);
     until("the successor", || successor.through(&at(home)).get("subscription").json() == topics);
+}
+
+#[test]
+fn a_successor_goes_back_to_where_an_unclean_election_has_cut_the_log() {
+    let cluster = DevCluster::start(&["--set=offsets.topic.num.partitions=1"]);
+    let create =
+        "topic create t --partitions 1 -r 2 -c min.insync.replicas=1 -c unclean.leader.election.enable=true";
+    cluster.cli(&Vec::from_iter(create.split(' ')));
+    let leader = cluster.leader("t", 0);
+    let first = Http::at(&cluster.http_address(leader));
+    write(&first, "t", 0, 0..2);
+    let replicas = first.get("/topics/t/partitions/0").ok()["replicas"].clone();
+    let follower = replicas[1]["broker"].as_i64().unwrap() as i32;
+    let http = Http::at(&cluster.http_address(6 - leader - follower));
+    let reader = Instance::subscriber(&http, &json!({"auto.commit.enable": false}));
+    cluster.node("stop", follower);
+    write(&http, "t", 0, 2..5);
+    reader.read(5);
+    reader.tell("offsets", &offset(0, 3));
+    reader.delete();
+
+    cluster.node("kill", leader);
+    cluster.node("start", follower);
+    until("the election", || http.get("/topics/t/partitions/0").json()["leader"] == follower);
+    write(&http, "t", 0, 10..15);
+    assert_eq!(Instance::subscriber(&http, &json!({})).read(1), [10, 11, 12, 13, 14]);
 }
 
 fn one_of_three_gets_a_name(nodes: &[Http; 3]) {

@@ -43,7 +43,7 @@ fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
         }
         progress.release();
         if let Some(cursor) = progress.cursor(PARTITION).filter(|cursor| cursor.lacks_position()) {
-            cursor.seek(committed);
+            cursor.seek(position(committed));
         }
     }
     assert!(committed > Offset(500));

@@ -70,6 +70,7 @@ fn latest_means_the_time_of_the_subscription_also_for_later_topics() {
     write(&http, "t", 0, 0..1);
     let reader = Instance::create(&http, &json!({"auto.offset.reset": "latest"}));
     reader.tell("subscription", &json!({"topic_pattern": "[t_].*"}));
+    assert_eq!(reader.committed(0), Some(1), "a successor begins here, too");
     write(&http, "t", 0, 1..2);
     broker.command("topic create t2");
     write(&http, "t2", 0, 2..3);
@@ -79,7 +80,10 @@ fn latest_means_the_time_of_the_subscription_also_for_later_topics() {
     broker.command("topic delete t2");
     broker.command("topic create t2");
     write(&http, "t2", 0, 3..5);
+    let first = json!({"offsets": [{"topic": "t2", "partition": 0, "offset": 0}]});
+    assert!(reader.post("offsets", &first).message().contains("created again"));
     assert_eq!(reader.read(2), [3, 4]);
+    reader.tell("offsets", &first);
 }
 
 #[test]
@@ -98,19 +102,22 @@ fn a_poll_whose_client_hangs_up_loses_nothing() {
 }
 
 #[test]
-fn an_answer_that_was_not_sent_whole_is_neither_skipped_nor_committed() {
+fn huge_answers_go_one_at_a_time_and_count_only_if_sent_whole() {
     let (_broker, http) = start(&serve().set("message.max.bytes=10000000"));
     // As Base64 it is more than the buffers of both sockets hold.
     http.post(
         "/topics/t/partitions/0",
         JSON,
-        format!(r#"{{"records": [{{"value": "{}"}}]}}"#, "x".repeat(6 << 20)),
+        format!(r#"{{"records": [{{"value": "{}"}}]}}"#, "x".repeat(8 << 20)),
     )
     .ok();
     let reader = Instance::subscriber(&http, &json!({"format": "binary"}));
     let mut stream = http.connect();
     write!(stream, "GET {}/records?{LONG} HTTP/1.1\r\nHost: localhost\r\n\r\n", reader.path).unwrap();
     stream.read_exact(&mut [0; 1000]).unwrap();
+    let other = Instance::create(&http, &json!({"auto.commit.enable": false}));
+    other.tell("assignments", &partitions(&[0]));
+    until("the refusal", || other.get("records?timeout=1").body.contains("busy with another such record"));
     drop(stream);
     assert!(reader.get(&format!("records?{LONG}")).body.len() > 8 << 20);
     assert_eq!(reader.committed(0), Some(0));
