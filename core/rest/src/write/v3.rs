@@ -171,7 +171,7 @@ impl Request {
 pub struct Reporter {
     /// How the report of each stored record begins.
     opening: String,
-    lines: Vec<Bytes>,
+    lines: String,
     status: Option<u16>,
 }
 
@@ -182,18 +182,18 @@ impl Reporter {
         write_string(&mut opening, cluster);
         opening.push_str(r#","topic_name":"#);
         write_string(&mut opening, topic);
-        Self { opening, lines: Vec::new(), status: None }
+        Self { opening, lines: String::new(), status: None }
     }
 
     /// Reports a record that is stored.
     pub fn add(&mut self, Stored { partition, offset, timestamp }: Stored, description: &str) {
-        let mut line = format!(r#"{},"partition_id":{partition},"offset":{offset}"#, self.opening);
+        let _ = write!(self.lines, r#"{},"partition_id":{partition},"offset":{offset}"#, self.opening);
         if let Ok(time) = jiff::Timestamp::from_millisecond(timestamp.0) {
             // As Java prints an instant.
             let digits = if timestamp.0 % 1000 == 0 { 0 } else { 3 };
-            let _ = write!(line, r#","timestamp":"{time:.digits$}""#);
+            let _ = write!(self.lines, r#","timestamp":"{time:.digits$}""#);
         }
-        self.lines.push((line + description + "}\r\n").into());
+        self.lines.extend([description, "}\r\n"]);
         if !matches!(self.status, Some(500..)) {
             self.status = Some(200);
         }
@@ -201,7 +201,7 @@ impl Reporter {
 
     /// Reports a record that is not, or why the stream ends.
     pub fn add_failure(&mut self, problem: &Problem) {
-        self.lines.push((problem.json() + "\r\n").into());
+        self.lines.extend([problem.json().as_str(), "\r\n"]);
         if matches!((self.status, problem.status), (None, _) | (Some(..500), 500..)) {
             self.status = Some(problem.status);
         }
@@ -214,7 +214,7 @@ impl Reporter {
     }
 
     /// The reports since the last call.
-    pub fn take(&mut self) -> Vec<Bytes> {
-        std::mem::take(&mut self.lines)
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.lines).into_bytes()
     }
 }

@@ -148,6 +148,15 @@ impl Input {
         let _ = self.count_memory();
     }
 
+    /// Drops the rest of the body as it arrives.
+    pub(super) fn discard(self) -> impl Future<Output = ()> {
+        let body = self.stream.map(|(body, _)| body);
+        async {
+            let Some(mut body) = body else { return };
+            while let Ok(Some(_)) = body.next().await {}
+        }
+    }
+
     /// How the body has ended, once all its records are taken.
     pub(super) const fn end(&self) -> Option<&Result<(), Problem>> {
         if self.records.is_empty() { self.end.as_ref() } else { None }

@@ -4,6 +4,7 @@
 
 mod input;
 mod producer;
+mod reports;
 mod v2;
 mod v3;
 

@@ -3,10 +3,10 @@
 //! The status waits for the first records. So a request with one record gets that record's status, even in chunks.
 
 use super::input::Input;
-use super::{Destination, PARTS, Room, compute, counted, data_of, destination, enlarge, reserve};
+use super::{Destination, PARTS, Room, compute, counted, data_of, destination, enlarge, reports, reserve};
 use crate::records::caller::{Caller, Share};
 use crate::records::formats::{Encoded, Encoder};
-use crate::records::{Call, Chunks, Gateway, RequestBody, Response, node_stops};
+use crate::records::{Call, Gateway, RequestBody, Response, node_stops};
 use bytes::Bytes;
 use highwater_core::time::Timestamp;
 use highwater_rest::formats::Part;
@@ -16,9 +16,7 @@ use highwater_rest::write::{Draft, Outcome, memory_bytes_of};
 use highwater_rest::{Code, Problem, media};
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long the refusal of a stream's first record waits for the end of the body, to become the status.
@@ -26,6 +24,9 @@ const END_WAIT: Duration = Duration::from_secs(1);
 
 /// A request in chunks counts as an open stream after this time.
 const LASTING_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a client may go on sending after its stream has failed.
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// How often a stream that waits looks whether it may go on.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,14 +57,6 @@ pub(crate) async fn answer(
         session.answer_stream(call.body).await
     } else {
         session.answer_whole(call.body.whole().await?).await
-    }
-}
-
-struct Reports(mpsc::UnboundedReceiver<Bytes>);
-
-impl Chunks for Reports {
-    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        self.0.poll_recv(cx)
     }
 }
 
@@ -116,25 +109,35 @@ impl Session {
             self.write_rest(&mut input, None).await;
             return Ok(self.into_response(None));
         }
-        let (reports, unread) = mpsc::unbounded_channel();
+        let (mut reports, unread) =
+            reports::channel(self.gateway.writer.unread_reports.clone(), self.caller.clone());
         // What has arrived is written even if the client leaves after the status.
         tokio::spawn(async move {
-            self.caller.clone().metered(pin!(self.write_rest(&mut input, Some(&reports)))).await;
-            self.send_reports(&reports).await;
+            self.caller.clone().metered(pin!(self.write_rest(&mut input, Some(&mut reports)))).await;
+            reports.send(self.reporter.take());
+            // A client that reads only after sending must get that far, to learn which records are stored.
+            tokio::select! {
+                biased;
+                () = reports.finish() => {}
+                _ = timeout(DISCARD_TIME_MAX, input.discard()) => {}
+            }
         });
-        Ok(Response::stream(media::JSON, Box::new(Reports(unread))))
+        Ok(Response::stream(media::JSON, Box::new(unread)))
     }
 
     fn into_response(mut self, share: Option<Share>) -> Response {
-        let text = counted(self.reporter.take().concat(), Box::new(share));
+        let text = counted(self.reporter.take(), Box::new(share));
         Response::json(media::JSON, text).with_status(self.reporter.status())
     }
 
     /// Writes all groups after the first. Reports leave between them if the answer has begun.
-    async fn write_rest(&mut self, input: &mut Input, reports: Option<&mpsc::UnboundedSender<Bytes>>) {
+    async fn write_rest(&mut self, input: &mut Input, mut reports: Option<&mut reports::Sender>) {
         while input.end().is_none() {
-            if let Some(reports) = reports {
-                self.send_reports(reports).await;
+            if let Some(reports) = &mut reports {
+                reports.send(self.reporter.take());
+                if let Err(problem) = reports.until_room().await {
+                    return self.end_with(problem);
+                }
             }
             if let Err(problem) = self.write_next(input).await {
                 return self.end_with(problem);
@@ -148,26 +151,6 @@ impl Session {
     fn end_with(&mut self, problem: Problem) {
         let message = format!("nothing is stored from this record on: {}", problem.message);
         self.reporter.add_failure(&Problem { message, ..problem });
-    }
-
-    /// Many libraries read nothing until they have sent the whole body. So reports pile up while the limit allows it.
-    async fn send_reports(&mut self, reports: &mpsc::UnboundedSender<Bytes>) {
-        let mut lines = self.reporter.take();
-        let bytes = lines.iter().map(|line| line.len() + 2 * size_of::<Bytes>()).sum();
-        let Some(last) = lines.pop() else { return };
-        let (unread, read) = oneshot::channel::<()>();
-        let share: Box<dyn Send> = match self.gateway.writer.unread_reports.take(&self.caller, bytes) {
-            Ok(share) => {
-                drop(unread);
-                Box::new(share)
-            }
-            Err(_) => Box::new(unread),
-        };
-        // Clients of Confluent parse each chunk as one report.
-        for line in lines.into_iter().chain([counted(last.into(), share)]) {
-            let _ = reports.send(line);
-        }
-        let _ = read.await;
     }
 
     /// Writes the next group of records, and reports them. After an error none of them is written or reported.
@@ -213,7 +196,12 @@ impl Session {
         }
         let room = reserve(&self.gateway, texts.iter().map(|text| memory_bytes_of(text)).sum()).await?;
         let now = self.gateway.node.clock().timestamp();
-        let parse = move || Ok(Vec::from_iter(texts.into_iter().map(|text| v3::parse(&text, now))));
+        let sender = self.caller.clone();
+        let read = move |text: Vec<u8>| {
+            let request = v3::parse(&text, now)?;
+            sender.check_sent(&request.draft).map(|()| request)
+        };
+        let parse = move || Ok(Vec::from_iter(texts.into_iter().map(read)));
         let requests = compute(&self.gateway, &self.caller, &room, parse).await?;
         self.write_parsed(requests, &room, now).await
     }

@@ -143,3 +143,20 @@ fn a_body_with_a_length_is_answered_when_all_its_records_are_done() {
     assert_eq!((reply.status, reply.header("transfer-encoding")), (200, None));
     assert_eq!(fields(&reply, "error_code")[1199..], [400, 200]);
 }
+
+#[test]
+fn a_client_that_reads_only_at_the_end_learns_where_its_stream_has_failed() {
+    // The reports and the rest of the body each exceed what sockets buffer.
+    const RECORDS: usize = 20_000;
+    let topic = "t".repeat(200);
+    let site = Site::start(1, &[]);
+    site.cluster.create_topic(&topic, 1).unwrap();
+    let connection = open(&site, &topic, &[&"{}".repeat(RECORDS), "]", &"{}".repeat(16 << 20), ""]);
+    let reply = Reply::read(&mut BufReader::new(connection));
+    let (stored, last) = reply.body.trim_end().rsplit_once('\n').unwrap();
+    assert_eq!(stored.lines().count(), RECORDS);
+    assert!(
+        stored.lines().enumerate().all(|(offset, line)| line.contains(&format!(r#""offset":{offset},"#)))
+    );
+    assert!(last.contains("record 20001: expected `{`"), "{last}");
+}

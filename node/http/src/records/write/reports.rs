@@ -1,0 +1,115 @@
+//! The reports of a stream, on their way to its client.
+//!
+//! Many libraries read nothing until they have sent their whole body, so a node that waited for them would wait for ever. Reports
+//! pile up instead. They differ in little but their offsets, so they are compressed meanwhile.
+
+use crate::records::Chunks;
+use crate::records::caller::{Allowance, Caller, Share};
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::bufread::{DeflateDecoder, DeflateEncoder};
+use highwater_rest::{Code, Problem};
+use std::io::Read;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+/// Shorter texts are not worth a compressor.
+const COMPRESSED_BYTES_MIN: usize = 2 << 10;
+
+/// How long a client may take none of its reports once no more can pile up.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The lines for one group of records.
+struct Group {
+    text: Box<[u8]>,
+    is_compressed: bool,
+    _share: Option<Share>,
+}
+
+pub(super) struct Sender {
+    groups: mpsc::UnboundedSender<Group>,
+    memory: Arc<Allowance>,
+    caller: Caller,
+    sent: u64,
+    /// How many groups the connection has begun.
+    taken: watch::Receiver<u64>,
+    is_over_limit: bool,
+}
+
+pub(super) struct Receiver {
+    groups: mpsc::UnboundedReceiver<Group>,
+    taken: watch::Sender<u64>,
+    lines: Bytes,
+}
+
+pub(super) fn channel(memory: Arc<Allowance>, caller: Caller) -> (Sender, Receiver) {
+    let (groups, unread) = mpsc::unbounded_channel();
+    let (count, taken) = watch::channel(0);
+    let sender = Sender { groups, memory, caller, sent: 0, taken, is_over_limit: false };
+    (sender, Receiver { groups: unread, taken: count, lines: Bytes::new() })
+}
+
+impl Sender {
+    /// Always takes the lines, since their records are written.
+    pub(super) fn send(&mut self, mut text: Vec<u8>) {
+        let is_compressed = self.has_unread() && text.len() >= COMPRESSED_BYTES_MIN;
+        if is_compressed {
+            text = read_all(&mut DeflateEncoder::new(&text[..], Compression::fast()));
+        }
+        let share = self.memory.take(&self.caller, text.len() + size_of::<Group>()).ok();
+        self.is_over_limit = share.is_none();
+        self.sent += 1;
+        // The client may have left.
+        let _ = self.groups.send(Group { text: text.into(), is_compressed, _share: share });
+    }
+
+    fn has_unread(&self) -> bool {
+        *self.taken.borrow() < self.sent && !self.groups.is_closed()
+    }
+
+    /// Waits until more records may be written.
+    pub(super) async fn until_room(&mut self) -> Result<(), Problem> {
+        while self.is_over_limit && self.has_unread() {
+            if timeout(PATIENCE, self.taken.changed()).await.is_err() {
+                let message = "Too many reports are unread. Read them while you send, or send the rest in a new request.";
+                return Err(Problem::new(Code::TooMany, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the answer, and waits until the connection has taken all of it or is gone.
+    pub(super) async fn finish(mut self) {
+        drop(self.groups);
+        while self.taken.changed().await.is_ok() {}
+    }
+}
+
+impl Chunks for Receiver {
+    /// Clients of Confluent parse each chunk as one report.
+    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        loop {
+            if let Some(end) = self.lines.iter().position(|byte| *byte == b'\n') {
+                return Poll::Ready(Some(self.lines.split_to(end + 1)));
+            }
+            let Some(Group { text, is_compressed, .. }) = ready!(self.groups.poll_recv(cx)) else {
+                return Poll::Ready(None);
+            };
+            self.taken.send_modify(|taken| *taken += 1);
+            self.lines = if is_compressed {
+                read_all(&mut DeflateDecoder::new(&text[..])).into()
+            } else {
+                text.into()
+            };
+        }
+    }
+}
+
+fn read_all(codec: &mut dyn Read) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    codec.read_to_end(&mut bytes).expect("the input is in memory, and our own");
+    bytes
+}
