@@ -53,6 +53,7 @@ pub(super) async fn converse(visit: Arc<Visit>, socket: Box<dyn Socket>) {
 /// Returns when the connection takes no more requests, with the body that is still to be sent.
 async fn answer_requests(visit: &Arc<Visit>, wire: Wire) -> (Wire, Option<Endless>) {
     let service = service_fn(|request: hyper::Request<Incoming>| {
+        visit.note_request();
         let is_chunked = request.version() == Version::HTTP_11;
         let exchange = visit.service.clone().exchange(visit.clone(), request);
         let visit = visit.clone();
@@ -68,7 +69,10 @@ async fn answer_requests(visit: &Arc<Visit>, wire: Wire) -> (Wire, Option<Endles
     http.timer(TokioTimer::new())
         .header_read_timeout(IDLE_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
+        .half_close(true)
         .title_case_headers(true);
+    let socket = wire.watch();
+    let is_abandoned = |cx: &mut Context<'_>| visit.ends_at_hang_up() && socket.lock().has_ended(cx);
     let mut connection = http.serve_connection(TokioIo::new(wire), service);
     let mut stopping = pin!(visit.port().stopping());
     let mut is_stopping = false;
@@ -77,7 +81,14 @@ async fn answer_requests(visit: &Arc<Visit>, wire: Wire) -> (Wire, Option<Endles
             is_stopping = true;
             Pin::new(&mut connection).graceful_shutdown();
         }
+        if is_abandoned(cx) {
+            return Poll::Ready(None);
+        }
         let ended = Pin::new(&mut connection).poll(cx);
+        // The request may have begun just now.
+        if is_abandoned(cx) {
+            return Poll::Ready(None);
+        }
         if let Some(endless) = visit.take_endless() {
             return Poll::Ready(Some(endless));
         }

@@ -14,8 +14,10 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
 }
 
+/// PowerShell begins its name as browsers do. So do WinHTTP, Apps Script and monitors, which call themselves compatible.
 pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
-    text(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
+    let agent = text(headers, "user-agent").unwrap_or_default();
+    agent.starts_with("Mozilla/") && !agent.contains("PowerShell") && !agent.contains("compatible;")
 }
 
 /// Whether DNS rebinding may have made the port part of a page's own site. Clients other than browsers may use any

@@ -46,7 +46,7 @@ pub struct Entry {
 pub(crate) trait Service: Send + Sync {
     fn port(&self) -> &Port;
 
-    /// The future is dropped if the client hangs up.
+    /// The future is dropped if the connection is evicted, and see [`Visit::end_at_hang_up`].
     fn exchange(
         self: Arc<Self>,
         visit: Arc<Visit>,

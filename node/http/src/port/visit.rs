@@ -22,6 +22,7 @@ struct State {
     /// hyper is done with a response, but may still have some of it in its buffer.
     awaits_flush: bool,
     endless: Option<Endless>,
+    ends_at_hang_up: bool,
 }
 
 /// A body that the connection sends without hyper.
@@ -64,6 +65,20 @@ impl Visit {
                 seat.unsettle();
             }
         }
+    }
+
+    /// Drops the present request when the client closes its side. Other requests are answered, because a client that has only
+    /// finished sending looks the same.
+    pub(crate) fn end_at_hang_up(&self) {
+        self.state.lock().ends_at_hang_up = true;
+    }
+
+    pub(super) fn ends_at_hang_up(&self) -> bool {
+        self.state.lock().ends_at_hang_up
+    }
+
+    pub(super) fn note_request(&self) {
+        self.state.lock().ends_at_hang_up = false;
     }
 
     /// hyper has buffered all of a response, or the head of an endless one.

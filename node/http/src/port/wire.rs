@@ -1,6 +1,7 @@
 //! A socket whose writes fail once the client has stopped reading.
 
 use super::{Socket, Visit};
+use highwater_core::sync::Mutex;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,15 +11,54 @@ use tokio::time::{Instant, Sleep, sleep};
 
 /// See the [module](self).
 pub(super) struct Wire {
-    socket: Box<dyn Socket>,
+    shared: Arc<Mutex<Peekable>>,
     visit: Arc<Visit>,
     /// Runs while a write waits.
     stall: Option<Pin<Box<Sleep>>>,
 }
 
+/// A socket, and the byte that was read to see whether it has ended.
+pub(super) struct Peekable {
+    socket: Box<dyn Socket>,
+    peeked: Option<u8>,
+}
+
+impl Peekable {
+    /// Whether the client has closed its side, and nothing is left to read. If not, the task is woken when that may change.
+    pub(super) fn has_ended(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.peeked.is_some() {
+            return false;
+        }
+        let mut byte = [0];
+        let mut buffer = ReadBuf::new(&mut byte);
+        if Pin::new(&mut self.socket).poll_read(cx, &mut buffer).is_pending() {
+            return false;
+        }
+        self.peeked = buffer.filled().first().copied();
+        // hyper may be waiting for this byte.
+        cx.waker().wake_by_ref();
+        self.peeked.is_none()
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if buf.remaining() > 0
+            && let Some(byte) = self.peeked.take()
+        {
+            buf.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.socket).poll_read(cx, buf)
+    }
+}
+
 impl Wire {
     pub(super) fn new(socket: Box<dyn Socket>, visit: Arc<Visit>) -> Self {
-        Self { socket, visit, stall: None }
+        Self { shared: Arc::new(Mutex::new(Peekable { socket, peeked: None })), visit, stall: None }
+    }
+
+    /// A handle with which the connection's task can watch the socket while hyper owns the wire.
+    pub(super) fn watch(&self) -> Arc<Mutex<Peekable>> {
+        self.shared.clone()
     }
 
     /// Drops what the client sends. Ready when it has hung up.
@@ -26,7 +66,7 @@ impl Wire {
         let mut space = [const { std::mem::MaybeUninit::uninit() }; 8192];
         loop {
             let mut buffer = ReadBuf::uninit(&mut space);
-            let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buffer));
+            let read = ready!(Pin::new(&mut self.shared.lock().socket).poll_read(cx, &mut buffer));
             if read.is_err() || buffer.filled().is_empty() {
                 return Poll::Ready(());
             }
@@ -52,7 +92,7 @@ impl AsyncRead for Wire {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let wire = self.get_mut();
         let before = buf.filled().len();
-        ready!(Pin::new(&mut wire.socket).poll_read(cx, buf))?;
+        ready!(wire.shared.lock().poll_read(cx, buf))?;
         // Most clients read nothing until they have sent their whole request.
         if let Some(stall) = &mut wire.stall
             && buf.filled().len() > before
@@ -65,7 +105,7 @@ impl AsyncRead for Wire {
 
 impl AsyncWrite for Wire {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let outcome = Pin::new(&mut self.socket).poll_write(cx, buf);
+        let outcome = Pin::new(&mut self.shared.lock().socket).poll_write(cx, buf);
         self.unless_stalled(cx, outcome)
     }
 
@@ -74,16 +114,16 @@ impl AsyncWrite for Wire {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let outcome = Pin::new(&mut self.socket).poll_write_vectored(cx, bufs);
+        let outcome = Pin::new(&mut self.shared.lock().socket).poll_write_vectored(cx, bufs);
         self.unless_stalled(cx, outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
+        self.shared.lock().socket.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let outcome = Pin::new(&mut self.socket).poll_flush(cx);
+        let outcome = Pin::new(&mut self.shared.lock().socket).poll_flush(cx);
         ready!(self.unless_stalled(cx, outcome))?;
         // hyper flushes the socket only when its own buffer is empty.
         self.visit.note_flushed();
@@ -91,7 +131,7 @@ impl AsyncWrite for Wire {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let outcome = Pin::new(&mut self.socket).poll_shutdown(cx);
+        let outcome = Pin::new(&mut self.shared.lock().socket).poll_shutdown(cx);
         self.unless_stalled(cx, outcome)
     }
 }

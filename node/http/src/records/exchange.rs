@@ -7,7 +7,7 @@ use super::{
 use crate::port::body::{self, Content};
 use crate::port::headers::{BASIC_CHALLENGE, credentials, is_browser, text};
 use crate::port::{Boxed, Port, Service, Visit};
-use highwater_rest::{Code, Problem, Query, Route, media};
+use highwater_rest::{Code, ConsumerRoute, InstanceAction, Problem, Query, Route, media};
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
@@ -49,6 +49,9 @@ async fn exchange(
     let route = Route::parse(head.method.as_str(), head.uri.path());
     let label = route.as_ref().map_or("other", Route::label);
     let is_stream = matches!(route, Ok(Route::Events { .. }));
+    if is_stream || route.as_ref().is_ok_and(is_poll) {
+        visit.end_at_hang_up();
+    }
     let (unread, mut rest) = Unread::new(body);
     let outcome = answer(&gateway, visit, &head, route, unread).await;
     gateway.counters.count_response(
@@ -81,7 +84,7 @@ async fn answer(
     route: Result<Route, Problem>,
     body: Unread,
 ) -> Result<Response, Problem> {
-    origins::check(gateway, &head.headers)?;
+    origins::check(gateway, head)?;
     // A preflight has no credentials. It passes for any path, so that the page can read the refusal of a wrong one.
     if head.method == Method::OPTIONS {
         return Ok(Response::no_content());
@@ -127,6 +130,14 @@ fn dispatch(gateway: &Arc<Gateway>, call: Call, route: Route) -> Boxed<'_, Resul
         Route::Events { topic } => Box::pin(events::open(gateway, call, topic)),
         Route::Consumers { group, call: route } => Box::pin(instances::answer(gateway, call, group, route)),
     }
+}
+
+/// Records that are sent to a client that has given up would count as returned.
+const fn is_poll(route: &Route) -> bool {
+    matches!(
+        route,
+        Route::Consumers { call: ConsumerRoute::Instance { action: InstanceAction::Records, .. }, .. }
+    )
 }
 
 /// Whether a browser's `EventSource` asks, or another client that resumes as it does.

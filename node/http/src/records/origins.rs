@@ -13,7 +13,8 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 
 /// Refuses a request of a page whose origin is not named.
-pub(super) fn check(gateway: &Gateway, headers: &HeaderMap) -> Result<(), Problem> {
+pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), Problem> {
+    let headers = &request.headers;
     let require = |origin: &str| {
         if gateway.settings.allows_origin(origin) {
             return Ok(());
@@ -29,18 +30,18 @@ pub(super) fn check(gateway: &Gateway, headers: &HeaderMap) -> Result<(), Proble
     }
     // Browsers send no Origin with a link, an image, or a GET within one origin, as behind a site's own proxy.
     // They send Sec-Fetch-Site only over HTTPS and to localhost.
-    if is_browser(headers)
-        && let Some(referrer) = text(headers, "referer")
-    {
+    let may_be_page = request.method.is_safe() && is_browser(headers);
+    if may_be_page && let Some(referrer) = text(headers, "referer") {
         return require(origin_of(referrer));
     }
     let require_host = || {
         let host = text(headers, "host").unwrap_or_default();
         require(&format!("https://{host}")).or_else(|_| require(&format!("http://{host}")))
     };
-    // Without a login, DNS rebinding reaches any address. Some tools pose as browsers, but they name no language.
-    let fears_rebinding =
-        gateway.is_local || (!gateway.access.needs_login && headers.contains_key(header::ACCEPT_LANGUAGE));
+    // A page gains no credentials by DNS rebinding. Beyond loopback any name is usual, so more must point to a browser.
+    let fears_rebinding = may_be_page
+        && !gateway.access.needs_login
+        && (gateway.is_local || headers.contains_key(header::ACCEPT_LANGUAGE));
     match text(headers, "sec-fetch-site") {
         Some("same-origin") => require_host(),
         None if fears_rebinding && may_be_rebound(headers) => require_host(),

@@ -4,6 +4,7 @@ use super::{JSON, RECORD, Raw, Reply, Serve, post_head, serve, start};
 use highwater_client::Dial;
 use highwater_security::SecureDial;
 use std::io::BufRead;
+use std::net::Shutdown;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -54,6 +55,20 @@ fn streams_and_idle_connections_leave_room_for_writers() {
         assert!(left.elapsed() < Duration::from_secs(60), "a client that has left keeps its place: {error}");
     }
     assert!(!broker.log().contains("Too many open files"));
+}
+
+#[test]
+fn a_client_that_has_only_finished_sending_gets_its_answers() {
+    let (_broker, http) = start(&serve());
+    let poll = "GET /consumers/g/instances/i/records HTTP/1.1\r\nHost: h\r\n\r\n";
+    let mut raw = Raw::open(&http, poll);
+    assert_eq!(raw.reply().refusal(), (404, 40403));
+    raw.send(&(post_head(RECORD.len(), "") + RECORD));
+    raw.send("GET /topics/t/partitions/0/offsets HTTP/1.1\r\nHost: h\r\n\r\n");
+    raw.0.get_ref().shutdown(Shutdown::Write).unwrap();
+    assert_eq!(raw.reply().ok()["offsets"][0]["offset"], 1);
+    assert_eq!(raw.reply().ok()["end_offset"], 2);
+    assert_eq!(raw.rest(), "");
 }
 
 #[test]
