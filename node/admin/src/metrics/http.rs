@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 impl Page<'_> {
     pub(super) fn http(&mut self, node: &Node) -> fmt::Result {
         let Some(http) = node.counters().http() else { return Ok(()) };
-        self.http_responses(http)?;
+        self.http_responses(&http)?;
         let help = "Open connections to the port for records over HTTP";
         self.gauge("highwater_http_connections", help, as_gauge(http.connections.load(Relaxed)))?;
         let help = "Records that came over HTTP and were stored";

@@ -5,8 +5,8 @@ use super::latency::Latency;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_protocol::ApiKey;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
 
 /// Kafka's keys are below this.
 const KEYS: usize = 96;
@@ -35,7 +35,7 @@ pub struct Counters {
     pub unclean_elections: AtomicU64,
     /// Whether the watcher of the disk takes it for stalled.
     pub is_disk_stalled: AtomicBool,
-    http: OnceLock<Arc<HttpCounters>>,
+    http: Mutex<Option<Arc<HttpCounters>>>,
 }
 
 impl Default for Counters {
@@ -52,7 +52,7 @@ impl Default for Counters {
             access_denials: AtomicU64::new(0),
             unclean_elections: AtomicU64::new(0),
             is_disk_stalled: AtomicBool::new(false),
-            http: OnceLock::new(),
+            http: Mutex::new(None),
         }
     }
 }
@@ -80,12 +80,12 @@ impl Counters {
 
     /// The counters of the port for records over HTTP. From now on the node's metrics have them.
     pub fn open_http(&self) -> Arc<HttpCounters> {
-        self.http.get_or_init(Arc::default).clone()
+        self.http.lock().get_or_insert_default().clone()
     }
 
     /// The same, if the node has that port.
-    pub fn http(&self) -> Option<&HttpCounters> {
-        self.http.get().map(Arc::as_ref)
+    pub fn http(&self) -> Option<Arc<HttpCounters>> {
+        self.http.lock().clone()
     }
 }
 
