@@ -18,7 +18,7 @@ pub const TICK: Duration = Duration::from_millis(50);
 /// The most memory of requests that wait for stalled partitions. Beyond it the oldest are answered early.
 pub const STALLED_BYTES_MAX: usize = 32 << 20;
 
-/// A partition that has stored none of its records for so long is stalled.
+/// The time without a stored record after which a partition counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// A shipment takes no further batch beyond this size.

@@ -30,7 +30,7 @@ pub struct Splitter {
 }
 
 impl Splitter {
-    /// For records whose JSON has at most so many bytes.
+    /// Takes the size limit for the JSON of one record.
     pub const fn new(record_bytes_max: usize) -> Self {
         Self { record_bytes_max, partial: Vec::new(), depth: 0, within: Within::Structure, records: 0 }
     }

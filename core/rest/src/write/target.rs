@@ -113,7 +113,7 @@ impl Target {
     }
 }
 
-/// Whether records of about so many bytes surely fit into a batch, with its header and with what a codec can add.
+/// Whether records of about this size surely fit into a batch, with its header and with what a codec can add.
 pub(super) const fn fits(bytes: usize, batch_bytes_max: usize) -> bool {
     bytes + bytes / 4 + 256 <= batch_bytes_max
 }

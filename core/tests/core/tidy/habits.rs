@@ -6,10 +6,10 @@ use super::{production, sources};
 type Habit = (&'static str, fn(&str) -> bool, usize);
 
 const HABITS: [Habit; 4] = [
-    ("write one assignment for each variable", assigns_a_tuple, 819),
+    ("write one assignment for each variable", assigns_a_tuple, 816),
     ("write `if` where a condition is meant", |line| line.contains(".filter(|_| "), 211),
-    ("give the error a type", |line| line.contains("-> Result<") && line.contains(", String>"), 377),
-    ("write \"at most N\"", says_so_many, 253),
+    ("give the error a type", |line| line.contains("-> Result<") && line.contains(", String>"), 376),
+    ("write \"at most N\"", says_so_many, 252),
 ];
 
 fn assigns_a_tuple(line: &str) -> bool {

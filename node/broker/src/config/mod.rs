@@ -81,6 +81,21 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
+/// Why the node's id, its directory or one of its addresses cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum SettingError {
+    #[error("node.id is {node}, but broker.id is {broker}: both are the id of this node")]
+    TwoIds { node: i32, broker: i32 },
+    #[error("node.id must not be negative, but is {0}")]
+    NegativeId(i32),
+    #[error("log.dirs names no directory")]
+    NoDirectory,
+    #[error("log.dirs names {count} directories ({text}); this release keeps its data in one")]
+    SeveralDirectories { count: usize, text: String },
+    #[error("{setting}: {why}")]
+    Address { setting: String, why: String },
+}
+
 /// Where metrics, health and the page are served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminListener {
@@ -279,8 +294,8 @@ impl Loader {
         (fixed, origins)
     }
 
-    fn checked<T>(&mut self, result: Result<T, String>) -> Option<T> {
-        match result {
+    fn checked<T>(&mut self, result: Result<T, impl fmt::Display>) -> Option<T> {
+        match result.map_err(|error| error.to_string()) {
             Ok(value) => Some(value),
             Err(error) => {
                 // Two checks may stumble over one thing; the first said where it was written.
@@ -321,16 +336,12 @@ fn effective<'a>(fixed: &'a ConfigMap, name: &str) -> Option<&'a str> {
     fixed.get(name).map(String::as_str).or_else(default)
 }
 
-fn node_id(fixed: &ConfigMap) -> Result<BrokerId, String> {
+fn node_id(fixed: &ConfigMap) -> Result<BrokerId, SettingError> {
     let id =
         |name: &str| fixed.get(name).and_then(|text| parse_long(text)).and_then(|id| i32::try_from(id).ok());
     match (id("node.id"), id("broker.id").filter(|id| *id != -1)) {
-        (Some(node), Some(broker)) if node != broker => {
-            Err(format!("node.id is {node}, but broker.id is {broker}: both are the id of this node"))
-        }
-        (Some(id), _) | (None, Some(id)) if id < 0 => {
-            Err(format!("node.id must not be negative, but is {id}"))
-        }
+        (Some(node), Some(broker)) if node != broker => Err(SettingError::TwoIds { node, broker }),
+        (Some(id), _) | (None, Some(id)) if id < 0 => Err(SettingError::NegativeId(id)),
         (Some(id), _) | (None, Some(id)) => Ok(BrokerId(id)),
         (None, None) => Ok(BrokerId(1)),
     }
@@ -346,25 +357,23 @@ fn client_listeners(fixed: &ConfigMap) -> Result<Vec<Listener>, listeners::Wrong
     })
 }
 
-fn data_dir(fixed: &ConfigMap) -> Result<PathBuf, String> {
+fn data_dir(fixed: &ConfigMap) -> Result<PathBuf, SettingError> {
     let text = effective(fixed, "log.dirs").or_else(|| effective(fixed, "log.dir")).unwrap_or_default();
     let dirs: Vec<_> = list(text).collect();
     match dirs.as_slice() {
         [dir] => Ok(PathBuf::from(dir)),
-        [] => Err("log.dirs names no directory".to_owned()),
-        _ => Err(format!(
-            "log.dirs names {} directories ({text}); this release keeps its data in one",
-            dirs.len()
-        )),
+        [] => Err(SettingError::NoDirectory),
+        _ => Err(SettingError::SeveralDirectories { count: dirs.len(), text: text.to_owned() }),
     }
 }
 
-fn host_port(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, String> {
+fn host_port(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, SettingError> {
     let text = effective(fixed, setting).filter(|text| !text.is_empty());
-    text.map(|text| text.parse().map_err(|why| format!("{setting}: {why}"))).transpose()
+    text.map(|text| text.parse().map_err(|why| SettingError::Address { setting: setting.to_owned(), why }))
+        .transpose()
 }
 
-fn admin_listener(fixed: &ConfigMap) -> Result<AdminListener, String> {
+fn admin_listener(fixed: &ConfigMap) -> Result<AdminListener, SettingError> {
     const SETTING: &str = "highwater.admin.listener";
     match fixed.get(SETTING).map(|text| text.trim()) {
         None => Ok(AdminListener::Usual),
@@ -380,7 +389,7 @@ pub(crate) fn has_schemas_listener(fixed: &ConfigMap) -> bool {
 }
 
 /// Where a port is opened, if anywhere.
-fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, String> {
+fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, SettingError> {
     if fixed.get(setting).is_some_and(|text| text.trim().eq_ignore_ascii_case("none")) {
         return Ok(None);
     }
@@ -393,6 +402,7 @@ fn peer(
     origins: &SortedMap<String, Origin>,
     voter: Option<&InitialController>,
 ) -> Result<(HostPort, Option<HostPort>), String> {
+    let address = |setting| host_port(fixed, setting).map_err(|error| error.to_string());
     let is_weaker = matches!(
         (origins.get(PEER_LISTENER_SETTING), origins.get("listeners")),
         (Some(Origin::File(..)), Some(Origin::Environment(_)))
@@ -412,13 +422,13 @@ fn peer(
     let (bind, advertised) = match controllers {
         Some(both) => both,
         None => {
-            let bind = host_port(fixed, PEER_LISTENER_SETTING)?;
+            let bind = address(PEER_LISTENER_SETTING)?;
             (bind.ok_or_else(|| format!("{PEER_LISTENER_SETTING} must not be empty"))?, None)
         }
     };
     let own = voter.filter(|voter| voter.port == bind.port);
     let own = own.map(|voter| HostPort { host: voter.host.clone(), port: voter.port });
-    Ok((bind, host_port(fixed, "highwater.peer.advertised.listener")?.or(advertised).or(own)))
+    Ok((bind, address("highwater.peer.advertised.listener")?.or(advertised).or(own)))
 }
 
 /// The effective text of a broker setting before any dynamic one.

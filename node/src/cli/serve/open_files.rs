@@ -20,7 +20,7 @@ pub(super) struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// Below so many it is worth a word.
+    /// A lower limit gets a warning.
     const FEW: u64 = 1024;
     /// What a node of a usual size needs without the HTTP port.
     const USUAL: u64 = 4096;

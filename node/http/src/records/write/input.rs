@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 const GROUP_RECORDS_MAX: usize = 1000;
 
-/// A stream is not read further while so many bytes of it wait.
+/// The most that is read ahead of a stream.
 const GROUP_BYTES_MAX: usize = 64 << 10;
 
 /// What a stream may hold without a share of the node's limit. Small records pass however much others hold.
@@ -19,7 +19,7 @@ const FREE_BYTES: usize = 16 << 10;
 /// A record that has begun must grow by [`FREE_BYTES`], or end, within this time.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// So many bytes are split before other tasks get a turn.
+/// The most that is split before other tasks get a turn.
 const TURN_BYTES: usize = 64 << 10;
 
 pub(super) struct Input {

@@ -44,7 +44,7 @@ const STREAM_MEMORY_BYTES: usize = 64 << 20;
 const STREAMS_DIVISOR: usize = 16;
 const STREAMS_MIN: usize = 16;
 
-/// Records without a key move to another partition after so many bytes, as with Java's `batch.size`.
+/// The size after which records without a key move to another partition, as with Java's `batch.size`.
 const STICKY_BYTES: usize = 16 << 10;
 
 /// In the order of the pairs in parsed requests.
@@ -149,7 +149,7 @@ async fn destination(gateway: &Gateway, caller: &Caller, topic: &str) -> Result<
     }
 }
 
-/// Waits for so many bytes of memory. Requests get them in the order of their arrival.
+/// Waits for memory. Requests get it in the order of their arrival.
 async fn reserve(gateway: &Gateway, bytes: usize) -> Result<Room, Problem> {
     let (memory, permits) = gateway.writer.memory_for(bytes);
     match timeout(gateway.settings.request_timeout, memory.acquire_many_owned(permits)).await {
