@@ -23,8 +23,15 @@ pub(crate) async fn answer(
     let body = call.body.whole().await?;
     let mut room = reserve(gateway, memory_bytes_of(&body)).await?;
     let now = gateway.node.clock().timestamp();
-    let Request { mut drafts, schemas } =
-        compute(gateway, &caller, &room, move || v2::parse(&body, format, partition, now)).await?;
+    let sender = caller.clone();
+    let parse = move || {
+        let request = v2::parse(&body, format, partition, now)?;
+        for (index, draft) in request.drafts.iter().enumerate() {
+            sender.check_sent(draft).map_err(|problem| in_record(index, problem))?;
+        }
+        Ok(request)
+    };
+    let Request { mut drafts, schemas } = compute(gateway, &caller, &room, parse).await?;
 
     let mut encoded = [None, None];
     if v2::kind_of(format).is_some() {
