@@ -82,9 +82,7 @@ impl Throttles {
             return;
         }
         let now = self.now();
-        if payer.key.is_some() {
-            return self.pauses.lock().charge_key(now, kind, payer, amount);
-        }
+        let amount = self.pauses.lock().charge(now, kind, payer, amount);
         let wait = self.quotas.lock().record(now, kind, payer.client(), amount);
         self.pauses.lock().pause_user(now, kind, payer, wait);
     }

@@ -193,8 +193,8 @@ fn streams_are_limited_for_each_key_and_end_with_their_token() {
 }
 
 #[tokio::test]
-async fn a_bound_token_has_no_other_spelling_or_partition_and_a_quota_of_its_own() {
-    let (broker, _keys) = start(serve());
+async fn a_bound_token_has_no_other_spelling_or_partition_and_a_share_of_its_quota() {
+    let (broker, _keys) = start(serve().set("quota.window.num=60"));
     let rider = |key: &str| stranger(&broker).bearer(&bound(key));
     let v3_path = v3_path(&broker, "t");
     for spelling in ["\0\0\0\0\x01\x028", "\0abcd\"8\"", r#""\u0038""#].map(|key| BASE64_STANDARD.encode(key))
@@ -213,4 +213,9 @@ async fn a_bound_token_has_no_other_spelling_or_partition_and_a_quota_of_its_own
 
     quotas::set_default(&connect(&broker, "root").await, "producer_byte_rate", Some(100.0)).await;
     assert_eq!([write("a", 100_000), write("a", 1), write("b", 1), write("b", 1)], [200, 429, 200, 200]);
+    assert_eq!(["c", "d", "e", "f"].map(|key| write(key, 100_000)), [200, 200, 200, 429]);
+
+    quotas::set_default(&connect(&broker, "root").await, "producer_byte_rate", Some(200.0)).await;
+    let admitted = (0..30).take_while(|key| write(&key.to_string(), 1000) == 200).count();
+    assert!((1..=13).contains(&admitted), "{admitted} small requests, and a minute's quota is 12 kB");
 }
