@@ -45,6 +45,12 @@ fn any_node_serves_an_instance_while_its_own_node_lives() {
     until("the partitions", || successor.assigned() == 3);
     cluster.node("resume", home);
     until("the successor", || successor.through(&at(home)).get("subscription").json() == topics);
+
+    // With nothing to commit, a deletion needs no coordinator.
+    let survivor = cluster.leader("__consumer_offsets", 0) % 3 + 1;
+    let last = Instance::subscriber(&at(survivor), &json!({"auto.commit.enable": false}));
+    (1..=3).filter(|node| *node != survivor).for_each(|node| cluster.node("kill", node));
+    last.delete();
 }
 
 #[test]
