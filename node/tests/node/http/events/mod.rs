@@ -1,6 +1,7 @@
 //! Server-sent events. `hub` and `ids` need no process; `../failover` kills nodes under streams.
 
 mod crowds;
+mod cut_off;
 mod hub;
 mod ids;
 mod reading;
