@@ -22,6 +22,10 @@ const IGNORED_PARAMETERS: [&str; 5] = ["", "r", "t", "evs_preamble", "evs_buffer
 /// From here on a number is JavaScript's `Date.now()`, and no offset.
 const MILLISECONDS_MIN: i64 = 1_000_000_000_000;
 
+/// A stream may begin this far back, in time or in offsets, without paying for the records of other keys.
+const RECENT_MS: i64 = 15 * 60 * 1000;
+const RECENT_OFFSETS: i64 = 10_000;
+
 /// What a client asks to follow.
 #[derive(Debug)]
 pub struct StreamRequest {
@@ -82,6 +86,18 @@ impl StreamRequest {
             showing,
             last_event_id: last_event_id.map(str::to_owned),
         })
+    }
+
+    /// Whether it asks for more than the recent past. A stream that resumes does not: if it paid for all keys of a busy topic,
+    /// its quota would keep it behind for ever.
+    pub const fn searches_history(&self, now: Timestamp) -> bool {
+        let is_old = match self.start {
+            Start::Latest => false,
+            Start::Earliest | Start::Offset(_) => true,
+            Start::BeforeEnd(count) => count > RECENT_OFFSETS,
+            Start::Time(time) => now.ms_since(time) > RECENT_MS,
+        };
+        is_old && self.last_event_id.is_none()
     }
 }
 

@@ -139,7 +139,7 @@ impl Hub {
             (_, Answer::Failed(code)) => failure = Some(code),
             (_, Answer::Page(page)) if page.start == page.end => failure = Some(ErrorCode::RequestTimedOut),
             (_, Answer::Page(mut page)) => {
-                if let Some(stream) = stream.as_mut().filter(|it| !it.subscription.keys.is_empty()) {
+                if let Some(stream) = stream.as_mut().filter(|it| it.subscription.pays_for_search) {
                     stream.fetched_bytes += page.buffer_bytes;
                 }
                 // What lies beyond the head is the reader's to bring.

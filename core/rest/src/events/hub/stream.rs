@@ -36,6 +36,8 @@ pub struct Subscription {
     pub client: Arc<str>,
     /// It began in the past or was sent back, and has not caught up yet.
     pub is_replay: bool,
+    /// Until it has caught up, the records of other keys count towards the quota, too.
+    pub pays_for_search: bool,
 }
 
 /// What a stream does next.
@@ -303,6 +305,7 @@ impl Stream {
             self.pinned = SortedMap::new();
             self.obstacles = SortedMap::new();
             self.subscription.is_replay = false;
+            self.subscription.pays_for_search = false;
         }
     }
 

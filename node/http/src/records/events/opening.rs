@@ -57,7 +57,9 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
     }
     let client = format!("{} {} {:?}", caller.principal(), caller.host(), caller.bound_key()).into();
     let is_replay = request.last_event_id.is_none() && request.start != Start::Latest;
-    let subscription = Subscription { keys, selection: request.selection, client, is_replay };
+    let pays_for_search = !keys.is_empty() && request.searches_history(gateway.node.clock().timestamp());
+    let subscription =
+        Subscription { keys, selection: request.selection, client, is_replay, pays_for_search };
     let waker = Arc::new(Notify::new());
     let id = with_state(gateway, |state| {
         state.follow(gateway, topic.id);

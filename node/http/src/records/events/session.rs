@@ -34,6 +34,8 @@ const CUT_OFF_MAX: Duration = Duration::from_secs(15);
 const RECONNECT_MS: u64 = 750;
 
 const QUOTA: &str = "This user has exceeded its quota consumer_byte_rate.";
+const KEY_QUOTA: &str =
+    "This key has used its quarter of the quota consumer_byte_rate, or the user's keys have used all of it.";
 const MEMORY: &str = "Other streams are using this node's memory for large events.";
 
 /// What the request has settled.
@@ -202,7 +204,8 @@ impl Session {
     async fn step(&mut self) -> Result<Turn, Problem> {
         let quota_pause = self.stream.caller.read_pause();
         if !quota_pause.is_zero() {
-            return Ok(self.delayed(QUOTA, quota_pause.min(BLOCKED_PAUSE), Instant::now()));
+            let reason = if self.stream.caller.bound_key().is_some() { KEY_QUOTA } else { QUOTA };
+            return Ok(self.delayed(reason, quota_pause.min(BLOCKED_PAUSE), Instant::now()));
         }
         let id = self.stream.id;
         let (step, searched_bytes) = with_state(&self.gateway, |state| {

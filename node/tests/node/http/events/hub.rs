@@ -167,6 +167,7 @@ impl World {
                     selection: Selection::default(),
                     client,
                     is_replay: cursor.0.is_empty(),
+                    pays_for_search: cursor.0.is_empty(),
                 },
                 cursor,
             )
@@ -375,7 +376,9 @@ fn a_search_for_a_key_is_charged_and_its_stuck_workers_hold_up_no_live_stream() 
     // Their workers never answer.
     world.hub.take_effects();
     world.write(99);
+    (0..10).for_each(|key| world.write(key));
     world.settle();
+    assert_eq!(world.hub.take_searched_bytes(world.followers[0].id), 0, "catching up again is free");
 }
 
 #[test]

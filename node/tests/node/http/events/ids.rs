@@ -3,7 +3,8 @@
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::random::SplitMix64;
 use highwater_core::time::Timestamp;
-use highwater_rest::events::{Cursor, IdScope, PARTITIONS_MAX, Place, Selection};
+use highwater_rest::Query;
+use highwater_rest::events::{Cursor, IdScope, PARTITIONS_MAX, Place, Selection, StreamRequest};
 
 fn scope(cluster: &str, topic: &str, incarnation: u8) -> IdScope {
     IdScope::new(cluster, topic, TopicId([incarnation; 16]), &Selection::default())
@@ -49,4 +50,18 @@ fn the_id_of_the_largest_stream_fits_into_a_header() {
     let id = scope("c", "t", 1).id(&cursor);
     assert!(id.len() < 8000, "{} bytes", id.len());
     assert_eq!(scope("c", "t", 1).cursor(&id, &partitions(PARTITIONS_MAX)), Ok(Some(cursor)));
+}
+
+#[test]
+fn a_stream_that_resumes_or_begins_in_the_recent_past_is_no_search_of_history() {
+    let searches = |query: &str, id| {
+        let at = |text: &str| text.strip_prefix('@')?.parse().ok().map(Timestamp);
+        StreamRequest::parse(&Query::parse(query), id, at).unwrap().searches_history(Timestamp(1_000_000))
+    };
+    for query in ["from=earliest", "from=7", "from=-10001", "from=@1"] {
+        assert!(searches(query, None) && !searches(query, Some("id")), "{query}");
+    }
+    for query in ["", "from=-10", "from=@940000"] {
+        assert!(!searches(query, None), "{query}");
+    }
 }
