@@ -3,8 +3,10 @@
 //! As in Kafka, the request that exceeds a quota is served, and the next one waits.
 
 use super::Caller;
+use highwater_broker::requests::pauses::Payer;
 use highwater_broker::requests::throttle::Throttles;
 use highwater_core::quota::QuotaKind;
+use highwater_core::security::quoted;
 use highwater_rest::{Code, Problem};
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -64,12 +66,24 @@ impl Caller {
 
     pub(super) fn over_quota(&self, kind: QuotaKind, pause: Duration) -> Problem {
         let seconds = pause.as_secs() + 1;
-        let message = format!(
-            "{} has exceeded its quota {}, so this was not written. Try again in {seconds} s.",
-            self.principal(),
-            kind.key()
-        );
+        let message = format!("{}, so this was not written. Try again in {seconds} s.", self.excess(kind));
         Problem::new(Code::TooMany, message).retry_after(Duration::from_secs(seconds))
+    }
+
+    /// Says who is above a quota: the caller's key, or its user.
+    pub(crate) fn excess(&self, kind: QuotaKind) -> String {
+        let user = Payer { principal: self.principal().clone(), key: None };
+        match self.bound_key() {
+            Some(key) if self.throttles().pause_left(kind, &user).is_zero() => {
+                format!(
+                    "The key {} has exceeded its quarter of the quota {} of {}",
+                    quoted(key),
+                    kind.key(),
+                    user.principal
+                )
+            }
+            _ => format!("{} has exceeded its quota {}", user.principal, kind.key()),
+        }
     }
 
     fn charge(&self, kind: QuotaKind, bytes: usize) {

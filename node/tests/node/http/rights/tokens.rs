@@ -213,7 +213,10 @@ async fn a_bound_token_has_no_other_spelling_or_partition_and_a_share_of_its_quo
 
     quotas::set_default(&connect(&broker, "root").await, "producer_byte_rate", Some(100.0)).await;
     assert_eq!([write("a", 100_000), write("a", 1), write("b", 1), write("b", 1)], [200, 429, 200, 200]);
+    let why = |key: &str| post(&rider(key), "t", &json!([{ "key": key }])).message();
+    assert!(why("a").starts_with("The key \"a\" has exceeded its quarter"));
     assert_eq!(["c", "d", "e", "f"].map(|key| write(key, 100_000)), [200, 200, 200, 429]);
+    assert!(why("f").starts_with("User:root has exceeded"));
 
     quotas::set_default(&connect(&broker, "root").await, "producer_byte_rate", Some(200.0)).await;
     let admitted = (0..30).take_while(|key| write(&key.to_string(), 1000) == 200).count();
