@@ -28,7 +28,7 @@ impl Page<'_> {
     }
 
     fn http_responses(&mut self, http: &HttpCounters) -> fmt::Result {
-        let help = "Requests that the port for records over HTTP has answered";
+        let help = "Requests that the port for records over HTTP has answered; the route failed_record counts each record of version 3 that fails";
         let mut metric =
             self.encoder.encode_descriptor("highwater_http_requests", help, None, MetricType::Counter)?;
         for ((route, status), count) in http.responses() {

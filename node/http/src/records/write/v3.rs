@@ -144,13 +144,19 @@ impl Session {
             }
         }
         if let Some(Err(problem)) = input.end() {
-            self.reporter.add_failure(problem);
+            self.report_failure(problem);
         }
+    }
+
+    /// The response may have the status 200, so the metrics count the failure by itself.
+    fn report_failure(&mut self, problem: &Problem) {
+        self.gateway.counters.count_response("failed_record", problem.status);
+        self.reporter.add_failure(problem);
     }
 
     fn end_with(&mut self, problem: Problem) {
         let message = format!("nothing is stored from this record on: {}", problem.message);
-        self.reporter.add_failure(&Problem { message, ..problem });
+        self.report_failure(&Problem { message, ..problem });
     }
 
     /// Writes the next group of records, and reports them. After an error none of them is written or reported.
@@ -288,7 +294,7 @@ impl Session {
             });
             match stored {
                 Ok((stored, description)) => self.reporter.add(stored, &description),
-                Err(problem) => self.reporter.add_failure(&problem),
+                Err(problem) => self.report_failure(&problem),
             }
         }
     }

@@ -2,6 +2,7 @@
 
 mod clusters;
 mod dialects;
+mod metrics;
 mod schemas;
 mod stored;
 
