@@ -47,6 +47,19 @@ pub(crate) async fn service(stage: &Stage) -> Result<(), String> {
     Err("the disk is full: this broker takes no records, and others do".to_owned())
 }
 
+/// Why HTTP clients should go elsewhere. Their port can refuse while Kafka clients are served, and needs no room on this disk.
+pub(crate) fn http_obstacle(stage: &Stage) -> Option<String> {
+    if let Err(why) = readiness(stage) {
+        return Some(why);
+    }
+    let Stage::Ready(Running { node, .. }) = stage else { return None };
+    if node.counters().http().is_none() {
+        return Some("this node has no HTTP port: start it with --http".to_owned());
+    }
+    let broker = node.security().stricter_broker()?;
+    Some(format!("broker {broker} checks ACLs: set authorizer.class.name here, too"))
+}
+
 async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
     let Ok(client) = viewer.client() else { return false };
     let spare_bytes = SpareBytes::of(&node.broker_config());

@@ -180,6 +180,7 @@ impl Admin {
             .route(METRICS_PATH, get(metrics_page))
             .route("/livez", get(live_page))
             .route("/readyz", get(ready_page))
+            .route("/readyz/http", get(http_ready_page))
             .route("/syncz", get(sync_page))
             .with_state(self.clone())
     }
@@ -254,6 +255,10 @@ async fn live_page() -> &'static str {
 
 async fn ready_page(State(admin): State<Admin>) -> Response {
     contained(PAGE, async { told(health::service(&admin.stage()).await) }).await
+}
+
+async fn http_ready_page(State(admin): State<Admin>) -> Response {
+    contained(PAGE, async { told(health::http_obstacle(&admin.stage()).map_or(Ok(()), Err)) }).await
 }
 
 async fn sync_page(State(admin): State<Admin>) -> Response {

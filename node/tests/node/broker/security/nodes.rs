@@ -127,13 +127,17 @@ fn brokers_with_tls_between_them_join_a_plain_controller() {
 #[test]
 fn a_node_without_the_authorizer_of_its_cluster_warns_and_serves_no_http() {
     let [voter] = lasting_addresses();
-    let first = node(1, "PLAINTEXT", &voter).args(["--http", "127.0.0.1:0"]).start();
+    let first =
+        node(1, "PLAINTEXT", &voter).args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0"]).start();
     let http = crate::http::client::Http::at(first.told("http").unwrap());
     http.get("/topics").ok();
+    let probes = || ["/readyz", "/readyz/http"].map(|path| first.page(path).0);
+    assert_eq!(probes(), [200, 200]);
     let _second = node(2, "PLAINTEXT", &voter).set("authorizer.class.name=StandardAuthorizer").start();
     first.says("broker 2 checks ACLs, but this node has no authorizer");
     let deadline = std::time::Instant::now() + PATIENCE;
     while http.get("/topics").status != 503 {
         assert!(std::time::Instant::now() < deadline, "the port leads around the ACLs");
     }
+    assert_eq!(probes(), [200, 503]);
 }
