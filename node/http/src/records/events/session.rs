@@ -7,6 +7,7 @@ use bytes::Bytes;
 use highwater_core::batch::Record;
 use highwater_core::client::consumer::memory_of;
 use highwater_core::ids::PartitionIndex;
+use highwater_core::quota::QuotaKind;
 use highwater_rest::events::{
     Cursor, IdScope, Notice, PATIENCE, PIECE_BYTES, Step, StreamId, WaitCause, begin_record, end_event,
     retry_after,
@@ -33,9 +34,6 @@ const CUT_OFF_MAX: Duration = Duration::from_secs(15);
 /// Browsers reconnect after one to two times this, so that they do not all come at once.
 const RECONNECT_MS: u64 = 750;
 
-const QUOTA: &str = "This user has exceeded its quota consumer_byte_rate.";
-const KEY_QUOTA: &str =
-    "This key has used its quarter of the quota consumer_byte_rate, or the user's keys have used all of it.";
 const MEMORY: &str = "Other streams are using this node's memory for large events.";
 
 /// What the request has settled.
@@ -204,8 +202,8 @@ impl Session {
     async fn step(&mut self) -> Result<Turn, Problem> {
         let quota_pause = self.stream.caller.read_pause();
         if !quota_pause.is_zero() {
-            let reason = if self.stream.caller.bound_key().is_some() { KEY_QUOTA } else { QUOTA };
-            return Ok(self.delayed(reason, quota_pause.min(BLOCKED_PAUSE), Instant::now()));
+            let reason = format!("{}.", self.stream.caller.excess(QuotaKind::Fetch));
+            return Ok(self.delayed(&reason, quota_pause.min(BLOCKED_PAUSE), Instant::now()));
         }
         let id = self.stream.id;
         let (step, searched_bytes) = with_state(&self.gateway, |state| {
