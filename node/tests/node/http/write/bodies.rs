@@ -156,3 +156,9 @@ fn a_mirror_topic_is_refused_until_its_promotion_begins() {
         assert_eq!(Target::new(topic.clone(), &config).err().map(|problem| problem.status), status);
     }
 }
+
+#[test]
+fn a_whole_body_of_version_3_has_the_limit_of_version_2() {
+    assert_eq!(v3::count_records(&b"{}".repeat(RECORDS_MAX)), Ok(RECORDS_MAX));
+    assert_eq!(v3::count_records(&b"{}".repeat(RECORDS_MAX + 1)).unwrap_err().status, 413);
+}

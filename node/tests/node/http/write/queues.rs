@@ -245,3 +245,13 @@ fn writing_goes_on_after_a_leader_has_lost_batches_and_after_the_last_epoch() {
     assert_eq!(world.logs[0].values, ["a", "b", "c"]);
     assert_eq!(world.producer_ids, 2);
 }
+
+#[test]
+fn a_single_request_waits_for_an_election_however_large_it_is() {
+    let mut world = World { leaders: [-1, 0, 0], ..World::default() };
+    world.submit(&[(0, "a")], 2 * STALLED_BYTES_MAX);
+    world.pass(Duration::from_secs(2));
+    world.leaders[0] = 1;
+    world.drive();
+    assert_eq!(world.logs[0].values, ["a"]);
+}

@@ -2,6 +2,7 @@
 
 use super::Site;
 use crate::cluster::harness::PATIENCE;
+use crate::http::client::{AVRO, Http};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -135,4 +136,14 @@ fn topics_are_described_in_confluents_form() {
     {
         assert_eq!(site.http.get(path).refusal(), (404, code));
     }
+}
+
+#[test]
+fn an_incompatible_schema_for_values_leaves_none_for_keys_behind() {
+    let site = Site::start(1, &[]);
+    let post = |body: Value| site.http.post("/topics/t", AVRO, body.to_string());
+    post(json!({ "value_schema": "\"int\"", "records": [{ "value": 1 }] })).ok();
+    let both = json!({ "key_schema": "\"int\"", "value_schema": "\"string\"", "records": [{ "key": 1, "value": "a" }] });
+    assert_eq!(post(both).status, 422);
+    assert_eq!(Http::at(site.cluster.schema_registry()).get("/subjects").ok(), json!(["t-value"]));
 }
