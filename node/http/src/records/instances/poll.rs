@@ -257,7 +257,11 @@ impl Instance {
                 return Ok(());
             }
             ErrorCode::CorruptMessage if data.readable_from > position.offset.0 => {
-                let why = format!("they are damaged, and the next readable offset is {}", data.readable_from);
+                let why = format!(
+                    "they are damaged, or missing from the object store. If an operator puts them back, polls go on without a loss. \
+                     The next readable offset is {}",
+                    data.readable_from
+                );
                 return Err(unreadable(named, position.offset, &why));
             }
             code => return Err(unavailable(format!("The leader of {named} answers {code}"))),
