@@ -10,6 +10,7 @@ use crate::Problem;
 use highwater_core::client::consumer::Position;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::time::Timestamp;
 
 /// The progress in one partition.
 #[derive(Debug, Default)]
@@ -29,6 +30,8 @@ pub struct Cursor {
     served_in: u64,
     /// Whether the position lies outside of the log.
     pub is_out_of_range: bool,
+    /// When the search for its first position began, while that lasts.
+    pub sought_since: Option<Timestamp>,
     /// Reading from this offset meets a huge record.
     pub huge_after: Option<Offset>,
     /// Why the last attempt to read has failed.
@@ -56,6 +59,7 @@ impl Cursor {
     /// Goes on at `position`.
     pub fn seek(&mut self, position: Position) {
         self.position = Some(position);
+        self.sought_since = None;
         self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;

@@ -16,6 +16,8 @@ use tokio::time::Instant;
 
 /// Partitions, by the time that ListOffsets is asked for.
 type Lookups = SortedMap<Timestamp, Vec<TopicPartition>>;
+/// What it has answered for each.
+type Listed = SortedMap<TopicPartition, Result<Position, Problem>>;
 
 impl Instance {
     /// A partition whose position cannot be found keeps the reason, and the others are read meanwhile.
@@ -23,10 +25,17 @@ impl Instance {
         let image = self.gateway.node.image();
         let mut lacking = Vec::from_iter(self.progress.cursors().keys().copied());
         lacking.retain(|at| self.progress.cursors()[at].lacks_position() && image.partition(*at).is_some());
+        let now = self.gateway.node.clock().timestamp();
+        let mut overdue = SortedMap::new();
         let committed = self.coordinator.committed(&lacking).await;
         let mut lookups = Lookups::new();
         for at in lacking {
             let Some((cursor, named)) = self.progress.cursor(at).zip(name_of(&image, at)) else { continue };
+            if let Some(since) = cursor.sought_since {
+                overdue.insert(at, since);
+            } else if !cursor.is_out_of_range {
+                cursor.sought_since = Some(now);
+            }
             // All records of a partition that was created later are newer than the subscription.
             let is_new = !cursor.is_out_of_range && self.image_at_start.partition(at).is_none();
             match (committed.as_ref().map(|offsets| offsets.get(&at)), self.settings.reset) {
@@ -42,7 +51,11 @@ impl Instance {
         }
         let begins_at_end = lookups.contains_key(&offsets::LATEST);
         for (time, partitions) in lookups {
-            for (at, found) in self.list_offsets(&self.gateway.instances.client, &partitions, time).await? {
+            let mut listed = self.list_offsets(&self.gateway.instances.client, &partitions, time).await?;
+            if time == offsets::LATEST {
+                self.backdate(&mut listed, &overdue).await?;
+            }
+            for (at, found) in listed {
                 let Some(cursor) = self.progress.cursor(at) else { continue };
                 if let (true, Ok(Position { offset, .. }), Some(named)) =
                     (cursor.is_out_of_range, &found, name_of(&image, at))
@@ -64,6 +77,26 @@ impl Instance {
             self.commit_automatically().await?;
         }
         committed.map(drop)
+    }
+
+    /// An end that is found late lies past what waiting producers have written meanwhile. Such a partition begins at the time
+    /// of the first attempt instead, if it has a record that young.
+    async fn backdate(
+        &self,
+        ends: &mut Listed,
+        overdue: &SortedMap<TopicPartition, Timestamp>,
+    ) -> Result<(), Problem> {
+        let mut lookups = Lookups::new();
+        for (at, since) in overdue.iter().filter(|(at, _)| ends.get(*at).is_some_and(Result::is_ok)) {
+            lookups.entry(*since).or_default().push(*at);
+        }
+        for (since, partitions) in lookups {
+            let client = self.gateway.new_client(client_options());
+            let mut earlier = self.list_offsets(&client, &partitions, since).await?;
+            earlier.retain(|_, found| !matches!(found, Ok(Position { offset: Offset(..0), .. })));
+            ends.extend(earlier);
+        }
+        Ok(())
     }
 
     /// Moves in all of these partitions, or in none.
@@ -121,7 +154,7 @@ impl Instance {
         client: &'a Client,
         partitions: &[TopicPartition],
         time: Timestamp,
-    ) -> Step<'a, Vec<(TopicPartition, Result<Position, Problem>)>> {
+    ) -> Step<'a, Listed> {
         let image = self.gateway.node.image();
         let named = Vec::from_iter(partitions.iter().filter_map(|at| Some((*at, name_of(&image, *at)?))));
         let lanes = Vec::from_iter(

@@ -79,6 +79,25 @@ fn a_successor_goes_back_to_where_an_unclean_election_has_cut_the_log() {
     assert_eq!(Instance::subscriber(&http, &json!({})).read(1), [10, 11, 12, 13, 14]);
 }
 
+#[test]
+fn latest_includes_what_is_written_as_a_missing_leader_returns() {
+    let cluster = DevCluster::start(&["--set=offsets.topic.num.partitions=1"]);
+    cluster.cli(&["topic", "create", "t", "--partitions", "1", "-r", "1", "-c", "min.insync.replicas=1"]);
+    let leader = cluster.leader("t", 0);
+    write(&Http::at(&cluster.http_address(leader)), "t", 0, 0..1);
+    let http = Http::at(&cluster.http_address(leader % 3 + 1));
+    // This creates the topic of offsets.
+    Instance::subscriber(&http, &json!({"auto.commit.enable": false})).delete();
+    cluster.node("stop", leader);
+    let reader = Instance::subscriber(&http, &json!({"auto.offset.reset": "latest"}));
+    until("the assignment", || reader.assigned() == 1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| write(&http, "t", 0, 1..2));
+        cluster.node("start", leader);
+    });
+    assert_eq!(reader.read(1), [1]);
+}
+
 fn one_of_three_gets_a_name(nodes: &[Http; 3]) {
     for round in 0..10 {
         let create =
