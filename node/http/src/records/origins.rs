@@ -36,7 +36,19 @@ pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), Problem> {
     }
     let require_host = || {
         let host = text(headers, "host").unwrap_or_default();
-        require(&format!("https://{host}")).or_else(|_| require(&format!("http://{host}")))
+        if ["https", "http"]
+            .iter()
+            .any(|scheme| gateway.settings.allows_origin(&format!("{scheme}://{host}")))
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "This request of a browser has no Origin, and its header Host ('{}') is no site of highwater.http.origins. \
+             A proxy must pass the browser's Host on (nginx: proxy_set_header Host $http_host). If this is the browser's, \
+             add the site to that setting.",
+            shortened(host)
+        );
+        Err(Problem::new(Code::Forbidden, message))
     };
     // A page gains no credentials by DNS rebinding. Beyond loopback any name is usual, so more must point to a browser.
     let fears_rebinding = may_be_page

@@ -50,6 +50,7 @@ fn only_pages_of_named_origins_get_in() {
     let node_js = http.with_header("Sec-Fetch-Mode", "cors").with_header("Host", "container");
     node_js.get("/topics").ok();
     let tunnelled = browser.with_header("Host", "kafka1:8082");
+    assert!(tunnelled.get("/topics").message().contains("header Host ('kafka1:8082')"));
     tunnelled.post("/topics/t", JSON, RECORD).ok();
     for tool in ["Mozilla/5.0 (Windows NT) WindowsPowerShell/5.1", "Mozilla/4.0 (compatible; Win32; WinHttp)"]
     {
