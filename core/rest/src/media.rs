@@ -64,8 +64,20 @@ fn format_of(content_type: &str) -> Option<Format> {
     Format::ALL.into_iter().find(|format| is(content_type, format.media_type()))
 }
 
+/// The format of a type of version 1. There, a type that names no format means Base64.
+fn format_of_v1(content_type: &str) -> Option<Format> {
+    if is(content_type, "application/vnd.kafka.v1+json") || is(content_type, "application/vnd.kafka+json") {
+        return Some(Format::Binary);
+    }
+    Format::ALL.into_iter().find(|format| is(content_type, &format.media_type().replace(".v2", ".v1")))
+}
+
 fn unsupported(content_type: Option<&str>, advice: &str) -> Problem {
     let message = match content_type {
+        Some(given) if let Some(format) = format_of_v1(given) => format!(
+            "Version 1 of the API is not supported. Use version 2, in which this Content-Type is {}.",
+            format.media_type()
+        ),
         Some(given) => format!("The Content-Type '{}' is not supported here. {advice}", shortened(given)),
         None => format!("The request has no Content-Type. {advice}"),
     };
@@ -74,8 +86,8 @@ fn unsupported(content_type: Option<&str>, advice: &str) -> Problem {
 
 /// The format of the records that are written. It is never guessed, since a string can be both JSON and Base64.
 pub fn format_of_records(content_type: Option<&str>) -> Result<Format, Problem> {
-    let advice = "Send Content-Type: application/json, or application/vnd.kafka.FORMAT.v2+json with json, binary, avro, \
-                  jsonschema or protobuf as FORMAT.";
+    let advice = "For keys and values in JSON send Content-Type: application/json, and for Base64 \
+                  application/vnd.kafka.binary.v2+json. With a schema, write avro, jsonschema or protobuf for binary.";
     content_type.and_then(format_of).ok_or_else(|| unsupported(content_type, advice))
 }
 

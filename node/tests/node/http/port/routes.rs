@@ -51,6 +51,17 @@ fn media_types_may_have_parameters_and_any_case() {
 }
 
 #[test]
+fn clients_of_version_1_are_sent_to_the_type_that_stores_the_same_bytes() {
+    for (old, new) in
+        [(".v1", BINARY), ("", BINARY), (".binary.v1", BINARY), (".json.v1", JSON), (".avro.v1", AVRO)]
+    {
+        let refusal =
+            media::format_of_records(Some(&format!("application/vnd.kafka{old}+json"))).unwrap_err();
+        assert!(refusal.message.starts_with("Version 1") && refusal.message.contains(new), "{refusal}");
+    }
+}
+
+#[test]
 fn responses_have_the_headers_and_links_that_clients_need() {
     let (_broker, http) = start(&serve());
     assert_eq!(http.get("/").body, "{}");
