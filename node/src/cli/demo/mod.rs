@@ -76,6 +76,8 @@ pub(super) struct RidersArgs {
 struct Ready {
     page: String,
     bootstrap: String,
+    /// Where the first node serves records over HTTP.
+    http: String,
 }
 
 /// Runs a demo until Ctrl-C, or for as long as it is to take.
@@ -119,8 +121,9 @@ async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
     demo.traffic.ride(&demo.nodes, demo.city.clone(), args.seed);
     web::serve(demo.clone(), listener, address);
     let page = format!("http://{address}/");
-    output.print_or_end(&Ready { page, bootstrap }, |ready| {
-        format!("ready page={} bootstrap={}\n", ready.page, ready.bootstrap)
+    let http = demo.nodes.http(1).ok_or_else(|| CliError::new("node 1 has ended; start the demo again"))?;
+    output.print_or_end(&Ready { page, bootstrap, http }, |ready| {
+        format!("ready page={} bootstrap={} http={}\n", ready.page, ready.bootstrap, ready.http)
     })?;
     note("open that address in a browser; Ctrl-C ends the demo and leaves nothing");
     let killing = async {

@@ -141,6 +141,8 @@ pub(crate) fn demo() -> (Demo, String) {
     let stdout = demo.0.stdout.take().expect("a pipe");
     BufReader::new(stdout).read_line(&mut line).expect("it says where it is");
     let page = line.split_whitespace().find_map(|word| word.strip_prefix("page="));
+    let http = line.split_whitespace().find_map(|word| word.strip_prefix("http="));
+    crate::http::client::Http::at(http.expect("it names an HTTP port")).get("/topics").ok();
     (demo, page.unwrap_or_else(|| panic!("no page: {line}")).to_owned())
 }
 
