@@ -14,7 +14,6 @@ use highwater_report::CliError;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::io;
-use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 /// Nodes beside the first five are no voters of the quorum: more voters only make it slower.
@@ -169,7 +168,13 @@ impl Layout {
             words.extend(["--set".into(), "process.roles=broker".into()]);
         }
         let said = self.said()?;
-        for setting in self.defaults(&said).iter().chain(&self.set).chain(&own_ports(&said, node)) {
+        let mut settings = self.defaults(&said);
+        settings.extend_from_slice(&self.set);
+        for (listener, address) in self.own_listeners(&said, node)? {
+            settings.retain(|setting| setting.split('=').next().map(str::trim) != Some(listener));
+            settings.push(format!("{listener}={address}"));
+        }
+        for setting in settings {
             words.extend(["--set".into(), setting.into()]);
         }
         Ok(words)
@@ -214,19 +219,38 @@ impl Layout {
         }
         settings
     }
-}
 
-/// A port that the settings name is that of the first node. The others take the ports after it.
-fn own_ports(said: &ConfigMap, node: u16) -> Vec<String> {
-    let own = |listener: &str| {
-        let (host, first) = said.get(listener)?.rsplit_once(':')?;
-        let port = first.parse::<NonZeroU16>().ok()?.checked_add(node - 1)?;
-        Some(format!("{listener}={host}:{port}"))
-    };
-    ["highwater.admin.listener", "highwater.schemas.listener", "highwater.http.listener"]
-        .into_iter()
-        .filter_map(own)
-        .collect()
+    /// A node's own addresses, where the settings name a port. That is the first node's, and the others take the ports after it.
+    fn own_listeners(&self, said: &ConfigMap, node: u16) -> Result<Vec<(&'static str, String)>, CliError> {
+        let mut taken = vec![("clients", self.port), ("other nodes", self.port + PEER_PORTS_BEHIND)];
+        let mut own = Vec::new();
+        for listener in ["highwater.admin.listener", "highwater.schemas.listener", "highwater.http.listener"]
+        {
+            let Some((host, port)) = said.get(listener).and_then(|address| address.rsplit_once(':')) else {
+                continue;
+            };
+            let Ok(first @ 1..) = port.parse::<u16>() else { continue };
+            let refusal = |why: &str| {
+                CliError::usage(format!(
+                    "{listener}: each node takes a port from {first} on, but {why}; choose another port"
+                ))
+            };
+            if first.checked_add(self.nodes - 1).is_none() {
+                return Err(refusal("the last port is 65535"));
+            }
+            let covers_loopback = matches!(host, HOST | "localhost" | "0.0.0.0" | "[::]" | "");
+            if covers_loopback {
+                if let Some((user, other)) =
+                    taken.iter().find(|(_, other)| first.abs_diff(*other) < self.nodes)
+                {
+                    return Err(refusal(&format!("those from {other} on are for {user}")));
+                }
+                taken.push((listener, first));
+            }
+            own.push((listener, format!("{host}:{}", first + (node - 1))));
+        }
+        Ok(own)
+    }
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, CliError> {

@@ -102,6 +102,8 @@ struct NodeStatus {
     address: String,
     /// `null` if it does not run.
     pid: Option<u32>,
+    /// Its URL for records over HTTP, as it said when it was ready.
+    http: Option<String>,
 }
 
 /// Does what the verb says.
@@ -287,17 +289,23 @@ async fn caught_up(layout: &Layout, node: u16) -> Result<(), CliError> {
 fn status(layout: &Layout) -> Status {
     let nodes = layout.ids().map(|id| {
         let (host, port) = layout.address(id);
-        let pid = NodeProcess::of(layout, id).running().map(|Pid(pid)| pid);
-        NodeStatus { id, address: format!("{host}:{port}"), pid }
+        let process = NodeProcess::of(layout, id);
+        let pid = process.running().map(|Pid(pid)| pid);
+        NodeStatus { id, address: format!("{host}:{port}"), pid, http: process.http() }
     });
     Status { nodes: nodes.collect() }
 }
 
 fn human(status: &Status) -> String {
-    let mut table = highwater_cli_common::output::table(["NODE", "ADDRESS", "PROCESS"]);
+    let mut table = highwater_cli_common::output::table(["NODE", "ADDRESS", "PROCESS", "HTTP"]);
     for node in &status.nodes {
         let pid = node.pid.map_or_else(|| "not running".to_owned(), |pid| pid.to_string());
-        table.add_row([node.id.to_string(), node.address.clone(), pid]);
+        table.add_row([
+            node.id.to_string(),
+            node.address.clone(),
+            pid,
+            node.http.clone().unwrap_or_default(),
+        ]);
     }
     highwater_cli_common::output::text(&table)
 }

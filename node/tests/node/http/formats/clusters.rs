@@ -63,4 +63,18 @@ fn the_nodes_of_dev_count_up_from_a_chosen_port() {
     let cluster = DevCluster::start(&["--set", &format!("highwater.http.listener=127.0.0.1:{first}")]);
     assert!(cluster.ready().contains(&format!(" http=http://127.0.0.1:{first} ")), "{}", cluster.ready());
     Http::at(&format!("127.0.0.1:{}", first + 2)).get("/topics").ok();
+    assert!(cluster.verb(&["status"]).contains(&format!("http://127.0.0.1:{}", first + 1)));
+    assert!(!cluster.said().contains("is set again"), "{}", cluster.said());
+}
+
+#[test]
+fn dev_refuses_ports_that_its_nodes_cannot_all_have() {
+    let clients = cluster_ports();
+    for (port, why) in [(clients + 2, "are for clients"), (65535, "the last port")] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut dev = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+        dev.args(format!("dev --port {clients} --set highwater.http.listener=127.0.0.1:{port}").split(' '));
+        let ran = dev.current_dir(&dir).output().unwrap();
+        assert!(!ran.status.success() && String::from_utf8_lossy(&ran.stderr).contains(why), "{ran:?}");
+    }
 }
