@@ -118,7 +118,7 @@ impl Verdict {
         let clusters: Vec<_> =
             trial.shown_reports().into_iter().map(|it| (&it.timeline, &it.details)).collect();
         if clusters.is_empty() {
-            note("there is no timeline: no client wrote a record or joined a group");
+            note("there is no timeline: no Kafka client wrote a record or joined a group");
             return Ok(());
         }
         let heading = Heading {

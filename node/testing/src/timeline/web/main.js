@@ -122,7 +122,7 @@ function addSection(section) {
   const remarks = [
     section.leftOut > 0 && `The timeline was full, so it lacks ${counted(section.leftOut, "step")} of this test.`,
     section.overlaps && "Other tests ran at the same time. Their steps are drawn here, too.",
-    section.steps.length === 0 && section.leftOut === 0 && "No client wrote a record or joined a group.",
+    section.steps.length === 0 && section.leftOut === 0 && "No Kafka client wrote a record or joined a group.",
   ];
   details.append(...remarks.flatMap((remark) => (remark ? element("p", "remark", remark) : [])));
   details.ontoggle = () => details.open && unfold(section);
