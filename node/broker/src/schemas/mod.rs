@@ -172,12 +172,7 @@ impl Schemas {
 
     /// The same for another port, which the audit log calls `via`.
     pub async fn call_via(&self, via: &'static str, call: SchemaCall) -> Response {
-        let actor = Actor {
-            user: call.principal.clone(),
-            from: call.host,
-            via: via.into(),
-            client_id: None,
-        };
+        let actor = Actor { user: call.principal.clone(), from: call.host, via: via.into(), client_id: None };
         self.call_of(actor, call).await
     }
 
