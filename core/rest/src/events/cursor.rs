@@ -14,13 +14,10 @@ use highwater_core::time::Timestamp;
 const VERSION: u8 = 1;
 
 /// Asks ListOffsets for the oldest offset.
-pub(super) const LOG_START: Timestamp = Timestamp(-2);
+const LOG_START: Timestamp = Timestamp(-2);
 
-/// Stands in place of the epoch if the number is a timestamp.
+/// Stands in place of the epoch if the number is a timestamp. Each step below it is one offset further back.
 const LOOKUP: i32 = -2;
-
-/// The same if it counts back from the end.
-const BEFORE_END: i32 = -3;
 
 /// The version, the topic's checksum, and for each partition the difference from the previous number, with an epoch.
 type Encoded = (u8, [u8; 4], Vec<(i64, i32)>);
@@ -33,8 +30,8 @@ pub enum Place {
     At(Offset, LeaderEpoch),
     /// At the offset that ListOffsets will give for this timestamp.
     Lookup(Timestamp),
-    /// This many offsets before the end, once a leader tells it.
-    BeforeEnd(i64),
+    /// This many offsets before that one, but not before the start of the log.
+    Before(Timestamp, i32),
 }
 
 impl Place {
@@ -81,7 +78,7 @@ impl IdScope {
             let (number, epoch) = match place {
                 Place::At(offset, epoch) => (offset.0, epoch.0),
                 Place::Lookup(time) => (time.0, LOOKUP),
-                Place::BeforeEnd(count) => (*count, BEFORE_END),
+                Place::Before(time, count) => (time.0, LOOKUP.saturating_sub(*count)),
             };
             (number.wrapping_sub(std::mem::replace(&mut previous, number)), epoch)
         });
@@ -108,10 +105,10 @@ impl IdScope {
             number = number.wrapping_add(difference);
             let place = match epoch {
                 LOOKUP => Place::Lookup(Timestamp(number)),
-                BEFORE_END => Place::BeforeEnd(number),
+                ..LOOKUP => Place::Before(Timestamp(number), LOOKUP - epoch),
                 _ => Place::At(Offset(number), LeaderEpoch(epoch)),
             };
-            let is_valid = place == Place::EARLIEST || (number >= 0 && epoch >= BEFORE_END);
+            let is_valid = place == Place::EARLIEST || number >= 0;
             if !is_valid {
                 return Err(foreign());
             }

@@ -38,8 +38,8 @@ pub struct Job {
 pub enum Question {
     /// The records from this offset on.
     Records(Offset),
-    /// The offset of a timestamp. If no record is that young, none before `head` was when the job began.
-    Offset { time: Timestamp, head: Offset },
+    /// The offset of a timestamp, or `head` if no record is that young; then `back` offsets earlier, within the log.
+    Offset { time: Timestamp, head: Offset, back: i32 },
     /// Where this epoch ends in the leader's log.
     EpochEnd(LeaderEpoch),
     /// Whether this leader can have served this place. If so, the answer is the end of its log. If not, the cluster was
@@ -176,11 +176,8 @@ impl Hub {
 fn settle_place(stream: &mut Stream, partition: &Partition, question: Question, found: Offset) {
     let index = partition.id.partition;
     match (question, stream.pinned.get(&index).copied()) {
-        (Question::Offset { head, .. }, Some(Place::Lookup(_))) => {
-            stream.move_to(partition, if found < Offset::ZERO { head } else { found });
-        }
-        (Question::Offset { head, .. }, Some(Place::BeforeEnd(count))) => {
-            stream.move_to(partition, found.max(head.plus(-count)));
+        (Question::Offset { .. }, Some(Place::Lookup(_) | Place::Before(..))) => {
+            stream.move_to(partition, found);
         }
         (Question::Verify(from, epoch), Some(place)) if place == Place::At(from, epoch) => {
             if found < from {

@@ -5,7 +5,6 @@ use super::jobs::{Question, QueueId};
 use super::pages::{Page, Pages, hash};
 use super::waits::{PATIENCE, Wait, WaitCause};
 use super::{RETRY_PAUSE, Shared, StreamId};
-use crate::events::cursor::LOG_START;
 use crate::events::{Cursor, Gap, GapCause, Place, Selection};
 use crate::key;
 use highwater_core::batch::Record;
@@ -109,8 +108,8 @@ pub(super) fn need<'a>(place: Place, partition: &Partition, pages: &'a Pages) ->
     let Some(head) = partition.head else { return Need::Head(None) };
     let (offset, epoch) = match place {
         Place::At(offset, epoch) => (offset, epoch),
-        Place::Lookup(time) => return Need::Answer(Question::Offset { time, head }),
-        Place::BeforeEnd(_) => return Need::Answer(Question::Offset { time: LOG_START, head }),
+        Place::Lookup(time) => return Need::Answer(Question::Offset { time, head, back: 0 }),
+        Place::Before(time, back) => return Need::Answer(Question::Offset { time, head, back }),
     };
     let jump = |to, cause| Need::Jump(Gap { partition: partition.id.partition, from: offset, to, cause });
     if epoch > partition.leadership.epoch {
@@ -283,8 +282,7 @@ impl Stream {
 
     fn follows(&self, record: &Record) -> bool {
         let keys = &self.subscription.keys;
-        keys.is_empty()
-            || record.key.as_deref().map(key::name).is_some_and(|name| keys.iter().any(|it| **it == *name))
+        keys.is_empty() || key::name_in(record).is_some_and(|name| keys.iter().any(|it| **it == *name))
     }
 
     pub(super) fn move_to(&mut self, partition: &Partition, offset: Offset) {

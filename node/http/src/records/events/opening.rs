@@ -112,23 +112,20 @@ async fn first_cursor(
         Start::Latest => 0,
         Start::BeforeEnd(count) => count,
     };
-    // One partition without a leader must not keep all new streams away. It begins where other streams stand, or else by the time.
-    let mut cursor = everywhere(Place::Lookup(gateway.node.clock().timestamp()));
+    let now = gateway.node.clock().timestamp();
     let ends = list(gateway, topic, partitions, offsets::LATEST).await;
     let led = Vec::from_iter(ends.keys().copied());
     let starts = if count > 0 { list(gateway, topic, &led, offsets::EARLIEST).await } else { ends.clone() };
-    for (partition, place) in &mut cursor.0 {
-        match (starts.get(partition), ends.get(partition)) {
-            (Some((start, _)), Some((end, epoch))) => {
-                *place = Place::At(end.plus(-count).max(*start), *epoch);
-            }
-            _ if count == 0 => {
-                *place = gateway.streams.state.lock().hub.head(topic.id, *partition).unwrap_or(*place);
-            }
-            _ => *place = Place::BeforeEnd(count),
+    let place = |partition: PartitionIndex| {
+        let start = starts.get(&partition).map_or(Offset::ZERO, |(start, _)| *start);
+        let end = ends.get(&partition).map(|(end, epoch)| Place::At(*end, *epoch));
+        // A partition without a leader must not keep new streams away. It ends where other streams stand, or else at this time.
+        match end.or_else(|| gateway.streams.state.lock().hub.head(topic.id, partition)) {
+            Some(Place::At(end, epoch)) => Place::At(end.plus(-count).max(start), epoch),
+            _ => i32::try_from(count).map_or(Place::EARLIEST, |count| Place::Before(now, count)),
         }
-    }
-    Ok(cursor)
+    };
+    Ok(Cursor(partitions.iter().map(|partition| (*partition, place(*partition))).collect()))
 }
 
 /// An offset that no partition has reached is a mistake, often a time in seconds. The stream would skip all new records.

@@ -33,20 +33,28 @@ pub(super) async fn run(gateway: Arc<Gateway>, queue: QueueId) {
 }
 
 async fn ask(gateway: &Gateway, link: &Link, job: &Job) -> Result<Answer, ClientError> {
-    let time = match job.question {
-        Question::EpochEnd(epoch) => {
-            return link.epoch_end(gateway, &job.source, epoch).await.map(Answer::Offset);
+    let source = &job.source;
+    let found = match job.question {
+        Question::EpochEnd(epoch) => link.epoch_end(gateway, source, epoch).await?,
+        Question::Verify(offset, epoch) => verify(gateway, link, source, offset, epoch).await?,
+        Question::Offset { time, head, back } => {
+            let found = offset(gateway, link, source, time).await?;
+            let found = if found < Offset::ZERO { head } else { found };
+            match back {
+                0 => found,
+                _ => {
+                    found.plus(-i64::from(back)).max(offset(gateway, link, source, offsets::EARLIEST).await?)
+                }
+            }
         }
-        Question::Verify(offset, epoch) => {
-            return verify(gateway, link, &job.source, offset, epoch).await.map(Answer::Offset);
-        }
-        Question::Offset { time, .. } => time,
-        Question::Records(offset) => match page(gateway, link, &job.source, offset).await {
-            Err(ClientError::Kafka(ErrorCode::OffsetOutOfRange, _)) => offsets::EARLIEST,
+        Question::Records(from) => match page(gateway, link, source, from).await {
+            Err(ClientError::Kafka(ErrorCode::OffsetOutOfRange, _)) => {
+                offset(gateway, link, source, offsets::EARLIEST).await?
+            }
             page => return page.map(Answer::Page),
         },
     };
-    offset(gateway, link, &job.source, time).await.map(Answer::Offset)
+    Ok(Answer::Offset(found))
 }
 
 async fn verify(

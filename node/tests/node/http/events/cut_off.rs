@@ -1,4 +1,4 @@
-//! Streams on a node that has lost the rest of its cluster.
+//! Streams on a node that has lost a leader, or the rest of its cluster.
 
 use super::*;
 use crate::cluster::harness::DevCluster;
@@ -32,4 +32,25 @@ fn new_streams_begin_where_others_stand_and_none_is_reset() {
 
     let resuming = http.with_header("Last-Event-ID", old.last_id.as_ref().unwrap());
     until("the end of the lease", || resuming.events(PATH).next_event().is_none());
+}
+
+#[test]
+fn a_stream_that_opens_without_a_leader_counts_back_from_that_moment() {
+    let cluster = DevCluster::start(&[]);
+    cluster.cli(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"]);
+    let leader = cluster.leader("t", 0);
+    let http = Http::at(&cluster.http_address(leader % 3 + 1));
+    until("the topic", || http.get("/topics/t").status == 200);
+    http.post("/topics/t", JSON, r#"{"records":[{"value":0},{"value":1}]}"#).ok();
+    cluster.node("stop", leader);
+    let streams = [("latest", 2), ("-1", 1), ("-9", 0)]
+        .map(|(from, first)| (http.events(&format!("{PATH}?from={from}")), first));
+    cluster.node("start", leader);
+    http.post("/topics/t", JSON, r#"{"records":[{"value":2},{"value":3}]}"#).ok();
+    for (mut events, first) in streams {
+        // The place in the first id is only looked up now, after the new records.
+        let id = next(&mut events, "position").id.unwrap();
+        assert_eq!(value(&mut http.with_header("Last-Event-ID", &id).events(PATH)), first);
+        assert_eq!(value(&mut events), first);
+    }
 }
