@@ -5,9 +5,9 @@ use super::{ANSWER_MAX, unavailable};
 use crate::records::Gateway;
 use highwater_broker::security::{Identity, Person};
 use highwater_client::messages::{
-    ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-    TopicPartitions,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, OffsetCommitRequest,
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics, TopicPartitions,
 };
 use highwater_client::{ClientError, Connection, ErrorCode, LeaderEpoch, Position, Request, Uuid};
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -36,6 +36,8 @@ pub(super) struct Coordinator {
     /// Requests fail at once for a while after a slow failure, so that polls go on without the coordinator.
     avoided_until: Instant,
     member_id: String,
+    /// How the member ids of earlier instances of this name begin, until they are removed.
+    predecessors: Option<String>,
     epoch: i32,
 }
 
@@ -45,17 +47,17 @@ impl Coordinator {
         InstanceId { principal, group, name }: &InstanceId,
         host: IpAddr,
     ) -> Self {
-        // An instance that is created again after its node's death is the same member, so it waits for no session timeout.
         let identity = principal.bytes().chain([0]).chain(name.bytes());
         let hash = identity.fold(0, |hash, byte| mix(hash ^ u64::from(byte)));
-        let member_id = format!("{name:.48}-{hash:016x}");
+        let prefix = format!("{name:.48}-{hash:016x}-");
         Self {
-            gateway,
             group: group.clone(),
             owner: Person { identity: Identity::OverHttp(principal.clone()), host },
             connection: None,
             avoided_until: Instant::now(),
-            member_id,
+            member_id: format!("{prefix}{}", Uuid(gateway.node.uuid())),
+            predecessors: Some(prefix),
+            gateway,
             epoch: OUTSIDE,
         }
     }
@@ -72,6 +74,7 @@ impl Coordinator {
         topics: Vec<String>,
         owned: &[TopicPartition],
     ) -> Result<Option<SortedSet<TopicPartition>>, Problem> {
+        Box::pin(self.remove_predecessors()).await?;
         self.epoch = self.epoch.max(JOINING);
         let of_topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
         let request = ConsumerGroupHeartbeatRequest {
@@ -97,16 +100,43 @@ impl Coordinator {
         Ok(Some(assigned))
     }
 
+    /// Afterwards the group refuses their commits, and does not keep their partitions until a session times out.
+    async fn remove_predecessors(&mut self) -> Result<(), Problem> {
+        let Some(prefix) = self.predecessors.clone() else { return Ok(()) };
+        let request = ConsumerGroupDescribeRequest {
+            group_ids: vec![self.group.clone()],
+            include_authorized_operations: false,
+        };
+        for group in self.send(&request).await?.groups {
+            if group.error_code != ErrorCode::GroupIdNotFound {
+                self.heed(group.error_code, group.error_message)?;
+            }
+            for member in group.members {
+                if member.member_id.starts_with(&prefix) {
+                    self.remove(member.member_id).await?;
+                }
+            }
+        }
+        self.predecessors = None;
+        Ok(())
+    }
+
     pub(super) async fn leave(&mut self) -> Result<(), Problem> {
         if self.epoch == OUTSIDE {
             return Ok(());
         }
-        let answer = self.send(&self.heartbeat_of(OUTSIDE)).await?;
+        self.remove(self.member_id.clone()).await?;
+        self.epoch = OUTSIDE;
+        Ok(())
+    }
+
+    async fn remove(&mut self, member_id: String) -> Result<(), Problem> {
+        let answer =
+            self.send(&ConsumerGroupHeartbeatRequest { member_id, ..self.heartbeat_of(OUTSIDE) }).await?;
         // Any other refusal shows that the group does not have this member.
         if answer.error_code.is_retriable() {
             self.heed(answer.error_code, answer.error_message)?;
         }
-        self.epoch = OUTSIDE;
         Ok(())
     }
 

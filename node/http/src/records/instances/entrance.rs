@@ -5,7 +5,7 @@ use super::home::Seat;
 use super::instance::Instance;
 use super::messages::{Answer, InstanceId, Question};
 use super::source::check_group;
-use super::{POLL_WAIT_MAX, unavailable};
+use super::{POLL_WAIT_MAX, tenure, unavailable};
 use crate::records::caller::Caller;
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 /// How long a node may take to say whether it has an instance.
-const SURVEY_MAX: Duration = Duration::from_millis(1800);
+pub(super) const SURVEY_MAX: Duration = Duration::from_millis(1800);
 /// How often a question that waits looks whether the other node is still in the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// The most homes that are remembered. Forgetting one costs a survey.
@@ -79,17 +79,17 @@ async fn create(
         Problem::new(Code::InstanceExists, message)
     };
     // The instance outlives the token of this request. Each later request brings its own.
-    let owner = Caller::passed_on(&gateway.node, caller.principal().clone(), caller.host())?;
+    let owner = Caller::passed_on(gateway, caller.principal().clone(), caller.host())?;
+    tenure::require(gateway).await?;
     let mut seat = Seat::reserve(gateway, id).ok_or_else(exists)?;
-    let mut unasked = Vec::new();
     if settings.name.is_some() {
         let question = Question::Claim.encode(&seat.id, &[]);
-        unasked = survey(gateway, other_brokers(gateway), question).await.err().ok_or_else(exists)?;
+        let silent = survey(gateway, other_brokers(gateway), question).await.err().ok_or_else(exists)?;
+        tenure::write_off(gateway, &silent)?;
     }
     if !seat.occupy(gateway.instances.count.take(caller, 1)?) {
         return Err(exists());
     }
-    seat.supersede_at(unasked);
     tokio::spawn(contained(
         "a consumer instance",
         Instance::new(gateway.clone(), owner, settings, seat).run(),
@@ -108,12 +108,8 @@ async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, 
     let found = survey(gateway, other_brokers(gateway), Question::Find.encode(id, &[])).await;
     let mut homes = gateway.instances.elsewhere.lock();
     homes.remove(id);
-    let home = found.map_err(|silent| match silent.iter().find(|node| is_present(gateway, **node)) {
-        Some(node) => {
-            unavailable(format!("Node {node} may have this consumer instance, and does not answer"))
-        }
-        None => not_found(gateway),
-    })?;
+    let home = found
+        .map_err(|silent| tenure::write_off(gateway, &silent).err().unwrap_or_else(|| not_found(gateway)))?;
     if homes.len() >= HOMES_MAX {
         homes.clear();
     }
@@ -146,7 +142,7 @@ async fn pass_on(
         }
     };
     let response = match answer {
-        Answer::Absent | Answer::Present => return Ok(None),
+        Answer::Absent | Answer::Present | Answer::WrittenOff { .. } => return Ok(None),
         Answer::Refused { status, error_code, message } => {
             return Err(Problem::with_code(status, error_code, message));
         }
@@ -160,7 +156,7 @@ async fn pass_on(
     Ok(Some(response))
 }
 
-fn other_brokers(gateway: &Gateway) -> Vec<BrokerId> {
+pub(super) fn other_brokers(gateway: &Gateway) -> Vec<BrokerId> {
     let image = gateway.node.image();
     image
         .brokers()
@@ -170,7 +166,7 @@ fn other_brokers(gateway: &Gateway) -> Vec<BrokerId> {
 }
 
 /// The instances of a fenced broker count as gone.
-fn is_present(gateway: &Gateway, node: BrokerId) -> bool {
+pub(super) fn is_present(gateway: &Gateway, node: BrokerId) -> bool {
     let image = gateway.node.image();
     node == gateway.node.id()
         || image
@@ -179,7 +175,7 @@ fn is_present(gateway: &Gateway, node: BrokerId) -> bool {
 }
 
 /// Asks all of `nodes` at once. Returns the first that has the instance, or else those that have not answered.
-pub(super) async fn survey(
+async fn survey(
     gateway: &Arc<Gateway>,
     nodes: Vec<BrokerId>,
     question: Bytes,
@@ -207,7 +203,7 @@ pub(super) async fn survey(
     Err(silent)
 }
 
-async fn ask(
+pub(super) async fn ask(
     gateway: &Gateway,
     node: BrokerId,
     question: Bytes,

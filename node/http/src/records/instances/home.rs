@@ -1,34 +1,31 @@
 //! The node that has an instance: it keeps the name unique in the cluster, and queues requests for the instance's task.
 //!
 //! A node reserves a name before it claims it from the others, so of two nodes that create it at once, at least one sees the
-//! other. Then the lower node id wins. A node that could not be asked is told later, and the newer instance stays.
+//! other. Then the lower node id wins. [`tenure`] deals with nodes that could not be asked.
 
-use super::entrance::survey;
 use super::messages::{Answer, InstanceId, Question};
-use super::unavailable;
+use super::{tenure, unavailable};
 use crate::records::Gateway;
 use crate::records::caller::Share;
 use bytes::Bytes;
 use highwater_broker::peers::calls::Reply;
-use highwater_client::BrokerId;
 use highwater_rest::{Code, Problem};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 use tokio::sync::mpsc::{self, error::TrySendError};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The most requests that wait for one instance.
 const QUEUE_MAX: usize = 64;
-const SUPERSEDE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An entry in the node's table. Removing it closes the queue, which ends the instance.
 #[derive(Debug)]
 pub(super) struct Resident {
     queue: mpsc::Sender<(Request, Reply)>,
-    /// `None` while the name is only reserved.
-    created: Option<Instant>,
+    pub(super) reserved_at: Instant,
+    /// False while the name is only reserved.
+    is_occupied: bool,
 }
 
 /// A request of an instance's owner.
@@ -56,7 +53,7 @@ impl Seat {
             return None;
         }
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
-        residents.insert(id.clone(), Resident { queue, created: None });
+        residents.insert(id.clone(), Resident { queue, reserved_at: Instant::now(), is_occupied: false });
         Some(Self { gateway: gateway.clone(), id, requests, share: None })
     }
 
@@ -68,7 +65,7 @@ impl Seat {
     /// Turns the reservation into an instance. Returns false if another node has won the name meanwhile.
     pub(super) fn occupy(&mut self, share: Share) -> bool {
         match self.gateway.instances.residents.lock().get_mut(&self.id) {
-            Some(resident) if !self.is_lost() => resident.created = Some(Instant::now()),
+            Some(resident) if !self.is_lost() => resident.is_occupied = true,
             _ => return false,
         }
         self.share = Some(share);
@@ -76,18 +73,10 @@ impl Seat {
         true
     }
 
-    /// Tells these nodes of the instance as soon as they answer, while it lives.
-    pub(super) fn supersede_at(&self, mut nodes: Vec<BrokerId>) {
-        let gateway = self.gateway.clone();
-        let id = self.id.clone();
-        let Some(created) = created_at(&gateway, &id) else { return };
-        tokio::spawn(async move {
-            while !nodes.is_empty() && created_at(&gateway, &id) == Some(created) {
-                let question = Question::Supersede { age_ms: created.elapsed().as_millis() as u64 };
-                nodes = survey(&gateway, nodes, question.encode(&id, &[])).await.err().unwrap_or_default();
-                sleep(SUPERSEDE_INTERVAL).await;
-            }
-        });
+    /// Fails unless the instance may still act. It is asked before each request, commit and answer with records.
+    pub(super) async fn require_tenure(&self) -> Result<(), Problem> {
+        tenure::require(&self.gateway).await?;
+        if self.is_lost() { Err(unavailable("The consumer instance has just ended")) } else { Ok(()) }
     }
 }
 
@@ -101,10 +90,6 @@ impl Drop for Seat {
             self.gateway.counters.instances.fetch_sub(1, Relaxed);
         }
     }
-}
-
-fn created_at(gateway: &Gateway, id: &InstanceId) -> Option<Instant> {
-    gateway.instances.residents.lock().get(id)?.created
 }
 
 /// Answers the questions of all entrances, this node's included.
@@ -121,20 +106,20 @@ fn handle(gateway: &Gateway, question: &Bytes, reply: Reply) {
         let why = format!("Node {} must be upgraded before it understands this request", gateway.node.id());
         return Answer::from(unavailable(why)).post(reply, Bytes::new());
     };
+    if matches!(question, Question::WrittenOff) {
+        return tenure::answer(gateway, reply.caller()).post(reply, Bytes::new());
+    }
     let mut residents = gateway.instances.residents.lock();
     let Some(resident) = residents.get(&id) else { return Answer::Absent.post(reply, Bytes::new()) };
-    let gives_way = match (&question, resident.created) {
-        (Question::Claim, None) => reply.caller() < gateway.node.id(),
-        (Question::Supersede { age_ms }, Some(created)) => created.elapsed() > Duration::from_millis(*age_ms),
-        _ => false,
-    };
-    let answer = match (question, resident.created) {
+    let gives_way =
+        matches!(question, Question::Claim) && !resident.is_occupied && reply.caller() < gateway.node.id();
+    let answer = match (question, resident.is_occupied) {
         _ if gives_way => {
             residents.remove(&id);
             Answer::Absent
         }
-        (Question::Claim, _) | (Question::Find, Some(_)) => Answer::Present,
-        (Question::Request { host, method, target, accept }, Some(_)) => {
+        (Question::Claim, _) | (Question::Find, true) => Answer::Present,
+        (Question::Request { host, method, target, accept }, true) => {
             return resident.enqueue(Request { host, method, target, accept, body }, reply);
         }
         _ => Answer::Absent,

@@ -93,7 +93,9 @@ impl Instance {
                 break;
             };
             self.settle_delivery().await;
-            match self.admit(&request) {
+            match self.seat.require_tenure().await.and_then(|()| self.admit(&request)) {
+                // The entrance looks for a successor.
+                Err(_) if self.seat.is_lost() => Answer::Absent.post(reply, Bytes::new()),
                 Err(problem) => Answer::from(problem).post(reply, Bytes::new()),
                 Ok(Command::Poll(limits)) => Box::pin(self.poll(limits, reply)).await,
                 Ok(command) => match self.carry_out(&command).await {
@@ -108,12 +110,8 @@ impl Instance {
             }
             used = Instant::now();
         }
-        // A successor on another node has taken over the membership.
-        let is_superseded = self.seat.is_lost() && !self.gateway.is_stopping();
-        if !is_superseded {
-            // Nobody has said that the last answer is done, so it is not committed.
-            self.leave_if_possible().await;
-        }
+        // Nobody has said that the last answer is done, so it is not committed.
+        self.leave_if_possible().await;
     }
 
     /// Reads a request, and checks the permission on the group.
@@ -127,7 +125,7 @@ impl Instance {
         let command = Command::parse(action, &Query::parse(query), &request.body, datetime::parse)?;
         let caller = match request.host == self.caller.host() {
             true => self.caller.clone(),
-            false => Caller::passed_on(&self.gateway.node, self.caller.principal().clone(), request.host)?,
+            false => Caller::passed_on(&self.gateway, self.caller.principal().clone(), request.host)?,
         };
         let group = &self.seat.id.group;
         match command {
@@ -176,6 +174,7 @@ impl Instance {
             Command::Delete => {
                 self.progress.finish_records();
                 self.commit_automatically().await?;
+                self.seat.require_tenure().await?;
                 self.leave_if_possible().await;
             }
             Command::Unsubscribe => {

@@ -48,6 +48,7 @@ impl Instance {
             if matches!(self.source, Source::Nothing) || !self.may_use_group() {
                 return self.leave().await;
             }
+            self.seat.require_tenure().await?;
             let updated = self.update_partitions().await;
             self.heartbeat_due = Instant::now() + HEARTBEAT_INTERVAL;
             updated?;
@@ -111,7 +112,7 @@ impl Instance {
 
     /// Fails only if another attempt can succeed. As with Kafka's consumers, a refusal stops no reading.
     pub(super) async fn commit_automatically(&mut self) -> Result<(), Problem> {
-        if !self.settings.commits_automatically || !self.may_use_group() {
+        if !self.settings.commits_automatically || !self.may_use_group() || self.seat.is_lost() {
             return Ok(());
         }
         match self.commit(self.readable(self.progress.done_and_uncommitted())).await {
@@ -147,6 +148,7 @@ impl Instance {
             if offsets.is_empty() {
                 return Ok(());
             }
+            self.seat.require_tenure().await?;
             self.coordinator.commit(&offsets).await?;
             for (at, (position, _)) in offsets {
                 if let Some(cursor) = self.progress.cursor(at) {

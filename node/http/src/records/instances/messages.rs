@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 /// Each user has its own names, so nobody can see, use or block the instance of another.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct InstanceId {
     /// The sending node vouches for it.
     pub(super) principal: String,
@@ -22,8 +22,8 @@ pub(super) enum Question {
     Find,
     /// The sender is about to create it, unless you have it.
     Claim,
-    /// The sender created it while it could not ask you. End yours, if that is older.
-    Supersede { age_ms: u64 },
+    /// When did you last give up the sender's instances? This is about all of them.
+    WrittenOff,
     /// Carry out this request of its owner.
     Request { host: IpAddr, method: String, target: String, accept: Option<String> },
 }
@@ -33,6 +33,9 @@ pub(super) enum Question {
 pub(super) enum Answer {
     Absent,
     Present,
+    WrittenOff {
+        ago_ms: u64,
+    },
     /// The request was carried out. The name of a format says that the body has records.
     Done {
         format: Option<String>,

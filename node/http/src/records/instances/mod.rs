@@ -19,6 +19,7 @@ mod messages;
 mod poll;
 mod positions;
 mod source;
+mod tenure;
 
 pub(crate) use entrance::answer;
 
@@ -56,6 +57,7 @@ const DECOMPRESSIONS_MAX: usize = 2;
 pub(crate) struct Instances {
     residents: Mutex<SortedMap<InstanceId, home::Resident>>,
     elsewhere: Mutex<SortedMap<InstanceId, BrokerId>>,
+    tenure: tenure::Tenure,
     client: Client,
     count: Arc<Allowance>,
     reading: Arc<Allowance>,
@@ -70,6 +72,7 @@ pub(crate) struct Instances {
 impl Instances {
     pub(crate) fn new(setup: &Setup) -> Self {
         tokio::spawn(home::serve(setup.gateway.clone(), setup.node.calls().serve()));
+        tokio::spawn(tenure::watch(setup.gateway.clone()));
         let memory = |what| {
             Allowance::new(
                 what,
@@ -80,6 +83,7 @@ impl Instances {
         Self {
             residents: Mutex::default(),
             elsewhere: Mutex::default(),
+            tenure: tenure::Tenure::default(),
             client: setup.new_client(client_options()),
             count: Allowance::new(
                 "consumer instances",

@@ -139,6 +139,7 @@ impl Instance {
                 None => {}
             }
         }
+        self.seat.require_tenure().await?;
         // An empty list would say that there is nothing to read.
         let is_outside = self.source.is_subscription() && !self.coordinator.has_joined();
         let problem = if is_outside { group_problem } else { self.progress.problem().cloned() };

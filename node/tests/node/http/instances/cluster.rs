@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::cluster::harness::DevCluster;
+use std::io::{BufReader, Write};
 
 #[test]
 fn any_node_serves_an_instance_while_its_own_node_lives() {
@@ -37,20 +38,39 @@ fn any_node_serves_an_instance_while_its_own_node_lives() {
     cluster.whole();
 
     // A node that comes back gives its instance up for the one that was created meanwhile.
+    let unreplaced = Instance::create(&at(home), &json!({}));
     cluster.node("pause", home);
     until("the loss of the instance", || reader.get("subscription").status == 404);
     let successor = Instance::create(&at(third), &json!({"name": "a"}));
     let topics = json!({"topics": ["later", "t"]});
     until("the subscription", || successor.post("subscription", &topics).status == 204);
     until("the partitions", || successor.assigned() == 3);
+    // A request that waits at the paused node reaches neither the old instance, nor one that was reported as gone.
+    let waiting = [&successor, &unreplaced].map(|instance| {
+        let mut stream = at(home).connect();
+        write!(stream, "GET {}/subscription HTTP/1.1\r\nHost: localhost\r\n\r\n", instance.path).unwrap();
+        BufReader::new(stream)
+    });
     cluster.node("resume", home);
+    let [replaced, gone] = waiting.map(|mut stream| Reply::read(&mut stream));
+    assert!(replaced.status == 503 || replaced.json() == topics, "{replaced:?}");
+    assert!(matches!(gone.status, 404 | 503), "{gone:?}");
     until("the successor", || successor.through(&at(home)).get("subscription").json() == topics);
+    until("the end of the other", || unreplaced.get("subscription").refusal() == (404, 40403));
+}
 
-    // With nothing to commit, a deletion needs no coordinator.
-    let survivor = cluster.leader("__consumer_offsets", 0) % 3 + 1;
-    let last = Instance::subscriber(&at(survivor), &json!({"auto.commit.enable": false}));
-    (1..=3).filter(|node| *node != survivor).for_each(|node| cluster.node("kill", node));
-    last.delete();
+#[test]
+fn with_nothing_to_commit_a_deletion_needs_no_coordinator() {
+    let cluster = DevCluster::start(&[
+        "--set=offsets.topic.num.partitions=1",
+        "--set=offsets.topic.replication.factor=1",
+        "--set=min.insync.replicas=1",
+    ]);
+    let readers = [1, 2].map(|node| Instance::subscriber(&Http::at(&cluster.http_address(node)), &json!({})));
+    let coordinator = cluster.leader("__consumer_offsets", 0);
+    cluster.node("stop", coordinator);
+    let survivor = &readers[usize::from(coordinator == 1)];
+    until("the deletion", || survivor.http.delete(&survivor.path).status == 204);
 }
 
 #[test]

@@ -63,7 +63,15 @@ impl Instance {
     fn create(http: &Http, settings: &Value) -> Self {
         let mut all = json!({"format": "json", "auto.offset.reset": "earliest"});
         all.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
-        let made = http.post("/consumers/g", V2, all.to_string()).ok();
+        let create = || http.post("/consumers/g", V2, all.to_string());
+        let mut reply = create();
+        until("the instance", || {
+            if reply.status == 503 {
+                reply = create();
+            }
+            reply.status != 503
+        });
+        let made = reply.ok();
         let uri = made["base_uri"].as_str().unwrap();
         Self { http: http.clone(), path: uri[uri.find("/consumers/").unwrap()..].to_owned() }
     }
