@@ -1,9 +1,12 @@
 //! When two record keys are the same, for streams and for bound tokens.
 //!
 //! Version 2 stores a JSON key with its quotes, a Kafka client writes the same text without them, and a serializer puts a schema's id
-//! before it. Each stored key has exactly one name, so no record belongs to two bound keys.
+//! before it. Each stored key has exactly one name, so no record belongs to two bound keys. The name goes by the bytes' form;
+//! the stream of a bound token also asks the key's schema.
 
-use crate::formats::framed_string;
+use crate::formats::{framed_string, string_payload};
+use highwater_core::batch::{Header, Record};
+use highwater_schema::frame::KEY_HEADER;
 use highwater_schema::json::{self, Value};
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -21,6 +24,18 @@ pub fn is_usual_spelling(sent: &[u8], name: &str) -> bool {
         }
     }
     sent == name.as_bytes() || sent == stored.as_bytes()
+}
+
+/// Whether a header names the schema of the key, which then has no id in front.
+pub fn has_schema_header(headers: &[Header]) -> bool {
+    headers.iter().any(|header| header.key == KEY_HEADER.as_bytes())
+}
+
+/// The [`name`] of a record's key, wherever its schema's id is.
+pub fn name_in(record: &Record) -> Option<Cow<'_, [u8]>> {
+    let stored = record.key.as_deref()?;
+    let text = if has_schema_header(&record.headers) { string_payload(stored) } else { None };
+    Some(text.map_or_else(|| name(stored), Cow::Borrowed))
 }
 
 /// The text of a key that is a JSON string or a string with a schema. Any other key is its own name.

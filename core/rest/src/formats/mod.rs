@@ -16,57 +16,41 @@ pub use cache::Cache;
 pub use choice::{SchemaChoice, UsedSchema};
 pub use encoding::{Encoding, Place};
 pub use highwater_schema::Kind;
+pub use highwater_schema::frame::Part;
 pub use registry::{Question, Refusal, Sources, Version};
 pub use stored::{Decoded, DecodedRecord, Showing, StoredRecord};
 
 use crate::{Code, Problem};
 use highwater_schema::frame::{self, SchemaId};
 
-/// The two parts of a record that can have a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
-    Key,
-    Value,
+/// The refusal of a request in version 2 that has this part, but names no schema for it.
+pub fn schema_missing(part: Part) -> Problem {
+    let code = if part == Part::Key { Code::KeySchemaMissing } else { Code::ValueSchemaMissing };
+    let part = part.name();
+    Problem::new(
+        code,
+        format!("The records have {part}s, so the request needs {part}_schema or {part}_schema_id."),
+    )
 }
 
-impl Part {
-    /// `key` or `value`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Key => "key",
-            Self::Value => "value",
-        }
-    }
-
-    /// The subject that serializers use for this part unless they are told otherwise.
-    pub fn subject(self, topic: &str) -> String {
-        format!("{topic}-{}", self.name())
-    }
-
-    /// The refusal of a request in version 2 that has this part, but names no schema for it.
-    pub fn schema_missing(self) -> Problem {
-        let code = if self == Self::Key { Code::KeySchemaMissing } else { Code::ValueSchemaMissing };
-        let part = self.name();
-        Problem::new(
-            code,
-            format!("The records have {part}s, so the request needs {part}_schema or {part}_schema_id."),
-        )
-    }
-
-    /// The refusal of a schema that the registry lacks or does not take.
-    pub fn unusable_schema(self, why: &str) -> Problem {
-        const SERIALIZATION_FAILED: i32 = 42207;
-        Problem::with_code(
-            422,
-            SERIALIZATION_FAILED,
-            format!("The {}'s schema cannot be used. {why}", self.name()),
-        )
-    }
+/// The refusal of a schema that the registry lacks or does not take.
+fn unusable_schema(part: Part, why: &str) -> Problem {
+    const SERIALIZATION_FAILED: i32 = 42207;
+    Problem::with_code(
+        422,
+        SERIALIZATION_FAILED,
+        format!("The {}'s schema cannot be used. {why}", part.name()),
+    )
 }
 
 /// The text of a key that a serializer has written as a string of Avro or JSON Schema. This goes by its form, and asks no registry.
 pub fn framed_string(stored: &[u8]) -> Option<&[u8]> {
-    let (SchemaId::Id(1..), payload) = frame::split(stored)? else { return None };
+    let (SchemaId::Id(1..) | SchemaId::Guid(_), payload) = frame::split(stored)? else { return None };
+    string_payload(payload)
+}
+
+/// The same without the schema's id.
+pub(crate) fn string_payload(payload: &[u8]) -> Option<&[u8]> {
     let text = match payload {
         [b'"', text @ .., b'"'] if !text.iter().any(|byte| matches!(byte, b'"' | b'\\')) => text,
         // Avro writes twice the length, seven bits to a byte.

@@ -43,7 +43,7 @@ impl Page {
     pub fn new(start: Offset, end: Offset, mut records: Vec<Record>, buffer_bytes: usize) -> Self {
         records.shrink_to_fit();
         let hashes =
-            records.iter().map(|record| record.key.as_ref().map_or(0, |it| hash(&key::name(it)))).collect();
+            records.iter().map(|record| key::name_in(record).map_or(0, |name| hash(&name))).collect();
         let bytes = size_of::<Self>() + buffer_bytes + records.iter().map(memory_of).sum::<usize>();
         Self { start, end, records, hashes, is_damaged: false, buffer_bytes, bytes }
     }

@@ -250,14 +250,13 @@ impl Session {
         match prepared {
             Ok((_, turn)) => {
                 self.delay = None;
-                self.gateway.counters.events_sent.fetch_add(count as u64, Ordering::Relaxed);
                 turn
             }
             Err(problem) => self.delayed(&problem.message, TICK, began),
         }
     }
 
-    /// Returns how many of the records go out, which is at least one.
+    /// Returns how many of the records are done, which is at least one.
     async fn prepare(
         &mut self,
         partition: PartitionIndex,
@@ -275,9 +274,9 @@ impl Session {
         }
         let mut text = Vec::with_capacity(PIECE_BYTES.min(size + size / 2));
         let mut count = 0;
+        let mut events = 0;
         for record in records {
             let length = text.len();
-            begin_record(&mut text);
             match self.show(partition, record, &mut text).await {
                 Ok(()) => count += 1,
                 Err(problem) if count == 0 => return Err(problem),
@@ -287,13 +286,18 @@ impl Session {
                 }
             }
             cursor.advance(partition, record.offset.plus(1));
-            end_event(Some(&self.stream.scope.id(cursor)), &mut text);
+            if text.len() > length {
+                end_event(Some(&self.stream.scope.id(cursor)), &mut text);
+                events += 1;
+            }
             if text.len() > STEP_BYTES {
                 break;
             }
         }
         let length = text.len();
-        let turn = if length <= PIECE_BYTES {
+        let turn = if events == 0 {
+            Turn::Pause(Duration::ZERO)
+        } else if length <= PIECE_BYTES {
             Turn::Send(text.into())
         } else if streams.outgoing.lock().store(self.stream.id, text, streams.now()) {
             self.phase = Phase::Large(length);
@@ -302,9 +306,11 @@ impl Session {
             return Err(Problem::new(Code::Unavailable, MEMORY));
         };
         self.stream.caller.charge_read(length);
+        self.gateway.counters.events_sent.fetch_add(events, Ordering::Relaxed);
         Ok((count, turn))
     }
 
+    /// Begins a record's event, unless its key only looks like that of the caller's token.
     async fn show(
         &self,
         partition: PartitionIndex,
@@ -313,6 +319,10 @@ impl Session {
     ) -> Result<(), Problem> {
         let showing = self.stream.showing;
         let borrowed = stored(&self.stream.topic, partition, record);
+        if !formats::may_see(&self.gateway, &self.stream.caller, borrowed).await? {
+            return Ok(());
+        }
+        begin_record(out);
         if memory_of(record) <= PIECE_BYTES || borrowed.needs_schemas(showing) {
             return formats::show(&self.gateway, &self.stream.caller, showing, borrowed, out).await;
         }

@@ -10,7 +10,7 @@ use highwater_core::sync::Mutex;
 use highwater_rest::formats::{
     Cache, Decoded, DecodedRecord, Part, Question, Refusal, Showing, StoredRecord,
 };
-use highwater_rest::{Code, Problem};
+use highwater_rest::{Code, Problem, key};
 use highwater_schema::frame::SchemaId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -98,6 +98,22 @@ pub(crate) async fn show(
     }
     record.write(showing, &decoded, out);
     Ok(())
+}
+
+/// Whether a record whose key has the bytes of a bound token's key also has that key by its schema. A number or a record can be
+/// encoded just like a string. A key that cannot be decoded is nobody's.
+pub(crate) async fn may_see(
+    gateway: &Gateway,
+    caller: &Caller,
+    record: StoredRecord<'_>,
+) -> Result<bool, Problem> {
+    let Some(own) = caller.bound_key() else { return Ok(true) };
+    let registry = Registry { gateway, caller, patience: PATIENCE };
+    Ok(match Box::pin(decode(registry, &record, Part::Key, Showing::Schema)).await? {
+        None => record.key.is_some_and(|stored| *key::name(stored) == *own.as_bytes()),
+        Some(Decoded::Json(_, json)) => *key::name(&json) == *own.as_bytes(),
+        Some(Decoded::Failed(_)) => false,
+    })
 }
 
 async fn decode(

@@ -3,7 +3,7 @@
 mod decode;
 mod encode;
 
-pub(crate) use decode::show;
+pub(crate) use decode::{may_see, show};
 pub(crate) use encode::{Encoded, Encoder, encode};
 
 use super::Gateway;

@@ -222,3 +222,38 @@ async fn a_bound_token_has_no_other_spelling_or_partition_and_a_share_of_its_quo
     let admitted = (0..30).take_while(|key| write(&key.to_string(), 1000) == 200).count();
     assert!((1..=13).contains(&admitted), "{admitted} small requests, and a minute's quota is 12 kB");
 }
+
+#[test]
+fn the_schema_decides_whose_key_some_bytes_are() {
+    let (broker, _keys) = start(serve());
+    let root = http(&broker, "root");
+    let rider = stranger(&broker).bearer(&bound(2));
+    let pair =
+        r#"{"type":"record","name":"K","fields":[{"name":"a","type":"int"},{"name":"b","type":"int"}]}"#;
+    let [long, pair, string] =
+        [("long", "\"long\""), ("pair", pair), ("string", "\"string\"")].map(|(subject, schema)| {
+            let registry = Http::at(broker.told("schemas").unwrap()).basic("root", "root-pw");
+            let made = registry.post(
+                &format!("/subjects/{subject}/versions"),
+                "application/json",
+                json!({ "schema": schema }).to_string(),
+            );
+            [0, 0, 0, 0, u8::try_from(made.ok()["id"].as_u64().unwrap()).unwrap()]
+        });
+    let write = |http: &Http, key: &[u8], id: Option<[u8; 5]>, value: &str| {
+        let headers = Vec::from_iter(
+            id.map(|id| json!({ "name": "__key_schema_id", "value": BASE64_STANDARD.encode(id) })),
+        );
+        let record = json!({ "key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value), "headers": headers });
+        http.post("/topics/t", BINARY, json!({ "records": [record] }).to_string()).status
+    };
+    let mut live = rider.events("/topics/t/events");
+    assert_eq!(write(&rider, b"2", Some(long), "as 25"), 403);
+    assert_eq!(write(&root, b"2", Some(long), "of 25"), 200);
+    assert_eq!(write(&root, &[&pair[..], b"\x022"].concat(), None, "of 1 and 25"), 200);
+    assert_eq!(write(&root, b"\x022", Some([0, 0, 0, 0, 99]), "of an unknown schema"), 200);
+    assert_eq!(write(&root, b"\x022", Some(string), "own"), 200);
+    assert_eq!(next_value(&mut live), Ok("own".into()));
+    let mut undecoded = rider.events("/topics/t/events?from=earliest&format=binary");
+    assert_eq!(next_value(&mut undecoded), Ok(BASE64_STANDARD.encode("own").into()));
+}
