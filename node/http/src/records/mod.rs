@@ -72,6 +72,7 @@ pub struct Gateway {
     node: Arc<Node>,
     settings: HttpSettings,
     access: HttpAccess,
+    contact: caller::Contact,
     /// All callers share its connections, so it is only for requests that do not wait.
     client: Client,
     counters: Arc<HttpCounters>,
@@ -134,6 +135,7 @@ impl Gateway {
         Arc::new_cyclic(|gateway| {
             let setup = Setup { node, settings, counters, gateway: gateway.clone(), client };
             Self {
+                contact: caller::Contact::watch(&setup.node, &node_runtime, entry.access.needs_login),
                 writer: write::Writer::new(&setup),
                 streams: events::Streams::new(&setup),
                 instances: instances::Instances::new(&setup),

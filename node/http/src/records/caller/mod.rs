@@ -4,10 +4,12 @@
 //! they look whether a topic or a group exists.
 
 mod allowance;
+mod contact;
 mod creation;
 mod quotas;
 
 pub(crate) use allowance::{Allowance, Limit, Share};
+pub(crate) use contact::Contact;
 
 use super::Gateway;
 use highwater_broker::node::Node;
@@ -33,6 +35,7 @@ struct Identified {
     node: Arc<Node>,
     login: HttpLogin,
     payer: Payer,
+    contact: Contact,
     host: IpAddr,
     permissions: Permissions,
 }
@@ -45,7 +48,7 @@ pub(crate) async fn identify(
     route: &Route,
     query: &Query,
 ) -> Result<Caller, Problem> {
-    require_cluster_rules(&gateway.node)?;
+    require_cluster_rules(gateway)?;
     let login = if gateway.access.needs_login {
         match query.bytes(URL_TOKEN) {
             Some(_) if credentials.is_some() => {
@@ -61,7 +64,7 @@ pub(crate) async fn identify(
         // Credentials that a program has for production do no harm where nobody logs in.
         HttpLogin::lasting(ANONYMOUS.into())
     };
-    let caller = Caller::new(&gateway.node, login, client.host);
+    let caller = Caller::new(gateway, login, client.host);
     let checks_keys = matches!(route, Route::Produce { .. } | Route::ProduceV3 { .. } | Route::Events { .. });
     if !checks_keys {
         caller.require_unbound("use this route")?;
@@ -70,7 +73,8 @@ pub(crate) async fn identify(
 }
 
 /// Refuses while this node cannot decide as the others would. Metadata from before its start may have a revoked permission.
-fn require_cluster_rules(node: &Node) -> Result<(), Problem> {
+fn require_cluster_rules(Gateway { node, contact, .. }: &Gateway) -> Result<(), Problem> {
+    contact.require()?;
     if node.security().is_informed() {
         return require_authorizer(node);
     }
@@ -116,17 +120,24 @@ async fn log_in_by_url(gateway: &Gateway, client: &HttpClient, token: &[u8]) -> 
 }
 
 impl Caller {
-    fn new(node: &Arc<Node>, login: HttpLogin, host: IpAddr) -> Self {
+    fn new(Gateway { node, contact, .. }: &Gateway, login: HttpLogin, host: IpAddr) -> Self {
         let host = host.to_canonical();
         let permissions = Permissions::of_client(&login.principal, host, node.security());
         let payer = Payer { principal: login.principal.clone(), key: login.key.as_deref().map(Arc::from) };
-        Self(Arc::new(Identified { node: node.clone(), login, payer, host, permissions }))
+        Self(Arc::new(Identified {
+            node: node.clone(),
+            contact: contact.clone(),
+            login,
+            payer,
+            host,
+            permissions,
+        }))
     }
 
     /// The caller of one request that another node has authenticated.
-    pub(crate) fn passed_on(node: &Arc<Node>, principal: Arc<str>, host: IpAddr) -> Result<Self, Problem> {
-        require_cluster_rules(node)?;
-        Ok(Self::new(node, HttpLogin::lasting(principal), host))
+    pub(crate) fn passed_on(gateway: &Gateway, principal: Arc<str>, host: IpAddr) -> Result<Self, Problem> {
+        require_cluster_rules(gateway)?;
+        Ok(Self::new(gateway, HttpLogin::lasting(principal), host))
     }
 
     pub(crate) fn principal(&self) -> &Arc<str> {
@@ -195,6 +206,7 @@ impl Caller {
     }
 
     fn check_records(&self, operation: Operation, topic: &str) -> Result<(), Problem> {
+        self.0.contact.require()?;
         require_authorizer(&self.0.node)?;
         self.check_login()?;
         self.check(operation, Resource::topic(topic))?;
@@ -212,6 +224,8 @@ impl Caller {
         let wish = match draft.record.key.as_deref() {
             None => "write a record without a key",
             Some(sent) if !key::is_usual_spelling(sent, own) => "write another key",
+            // With another schema, the same bytes are another key.
+            Some(_) if key::has_schema_header(&draft.record.headers) => "name the key's schema in a header",
             // A tombstone would not reach the key there.
             Some(_) if draft.partition.is_some() => "choose a partition",
             Some(_) => return Ok(()),

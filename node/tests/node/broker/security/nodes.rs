@@ -141,3 +141,26 @@ fn a_node_without_the_authorizer_of_its_cluster_warns_and_serves_no_http() {
     }
     assert_eq!(probes(), [200, 503]);
 }
+
+#[test]
+fn a_node_with_acls_serves_no_http_while_it_cannot_hear_of_changes() {
+    let [voter] = lasting_addresses();
+    let with_acls = |id| node(id, "PLAINTEXT", &voter).set("authorizer.class.name=StandardAuthorizer");
+    let controller = with_acls(1).start();
+    let broker = with_acls(2).args(["--http", "127.0.0.1:0"]).start();
+    let http = crate::http::client::Http::at(broker.told("http").unwrap());
+    for (signal, status) in [("-STOP", 503), ("-CONT", 200)] {
+        assert!(
+            std::process::Command::new("kill")
+                .args([signal, &controller.pid().to_string()])
+                .status()
+                .unwrap()
+                .success()
+        );
+        let deadline = std::time::Instant::now() + PATIENCE;
+        while http.get("/topics").status != status {
+            assert!(std::time::Instant::now() < deadline, "no {status} after {signal}");
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+    }
+}
