@@ -17,6 +17,37 @@ pub const VALUE_HEADER: &str = "__value_schema_id";
 const MAGIC_ID: u8 = 0;
 const MAGIC_GUID: u8 = 1;
 
+/// The two parts of a record that can have a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    /// `key` or `value`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
+    /// The subject that serializers use for this part unless they are told otherwise.
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+
+    /// The header that can name this part's schema.
+    #[inline]
+    pub const fn header_name(self) -> &'static str {
+        match self {
+            Self::Key => KEY_HEADER,
+            Self::Value => VALUE_HEADER,
+        }
+    }
+}
+
 /// What a record calls its schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {

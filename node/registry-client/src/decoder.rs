@@ -4,7 +4,7 @@ use crate::cache::{Answer, Cache, Key, Known};
 use crate::{Registry, RegistryError, Unregistered};
 use highwater_client::ConsumedRecord;
 use highwater_core::sync::Mutex;
-use highwater_report::record::{Part, RecordJson};
+use highwater_report::record::{Part, RecordJson, framed, schema_header};
 use highwater_report::sought::Filter;
 use highwater_schema::frame::SchemaId;
 use highwater_schema::{Kind, Schema};
@@ -70,7 +70,7 @@ impl Decoder {
     /// Whether [`Decoder::decode`] has anything to do. This is all that a record without schemas costs.
     #[inline]
     pub fn is_needed_for(record: &ConsumedRecord) -> bool {
-        Part::Value.split(record).is_some() || Part::Key.split(record).is_some()
+        framed(record, Part::Value).is_some() || framed(record, Part::Key).is_some()
     }
 
     /// Decodes key and value. `topic` is where the record was first written, which a dead letter tells.
@@ -82,12 +82,12 @@ impl Decoder {
     }
 
     async fn decode_part(&self, record: &ConsumedRecord, part: Part, topic: &Arc<str>) -> Option<Decoded> {
-        let (id, payload) = part.split(record)?;
+        let (id, payload) = framed(record, part)?;
         Some(match self.schema(Key { name: id, part, topic: topic.clone() }).await {
             Ok(Known { schema, belongs, candidates }) => {
                 let misfit = |why| format!("the bytes do not fit schema {id}: {why}").into();
                 let json = schema.decode(&payload).map_err(misfit);
-                let may_be_chance = !belongs && part.header(record).is_none();
+                let may_be_chance = !belongs && schema_header(record, part).is_none();
                 let is_guess = json.is_ok() && (may_be_chance || !candidates.is_empty());
                 let message = schema.other_message(&payload).map(str::to_owned);
                 Decoded {
@@ -231,7 +231,7 @@ impl DecodedRecord {
 
     fn protobuf_with_zeros(&self, record: &ConsumedRecord) -> Option<String> {
         let schema = self.value.as_ref()?.parsed.as_ref().filter(|schema| schema.kind() == Kind::Protobuf)?;
-        schema.decode_with_zeros(&Part::Value.split(record)?.1).ok()
+        schema.decode_with_zeros(&framed(record, Part::Value)?.1).ok()
     }
 
     /// The parts that name a schema.

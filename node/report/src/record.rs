@@ -7,49 +7,24 @@ use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
 use std::borrow::Cow;
 
-/// The two parts of a record that can have a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Part {
-    Key,
-    Value,
+pub use highwater_schema::frame::Part;
+
+/// The header that names the schema of a part.
+#[inline]
+pub fn schema_header(record: &ConsumedRecord, part: Part) -> Option<&[u8]> {
+    record.headers.iter().rev().find(|it| it.key == part.header_name().as_bytes())?.value.as_deref()
 }
 
-impl Part {
-    /// `key` or `value`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Key => "key",
-            Self::Value => "value",
-        }
-    }
-
-    /// The subject that serializers use for this part unless they are told otherwise.
-    pub fn subject(self, topic: &str) -> String {
-        format!("{topic}-{}", self.name())
-    }
-
-    /// The header that names this part's schema.
-    #[inline]
-    pub fn header(self, record: &ConsumedRecord) -> Option<&[u8]> {
-        let name = match self {
-            Self::Key => frame::KEY_HEADER,
-            Self::Value => frame::VALUE_HEADER,
-        };
-        record.headers.iter().rev().find(|it| it.key == name.as_bytes())?.value.as_deref()
-    }
-
-    /// The schema that this part of a record names, and the bytes for it.
-    #[inline]
-    pub fn split(self, record: &ConsumedRecord) -> Option<(SchemaId, Cow<'_, [u8]>)> {
-        let bytes = match self {
-            Self::Key => record.key.as_deref()?,
-            Self::Value => record.value.as_deref()?,
-        };
-        let (id, payload) = frame::split_record(self.header(record), bytes)?;
-        // Every small number of eight bytes begins so, and registries count from 1.
-        if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
-    }
+/// The schema that a part names, and the bytes for it.
+#[inline]
+pub fn framed(record: &ConsumedRecord, part: Part) -> Option<(SchemaId, Cow<'_, [u8]>)> {
+    let bytes = match part {
+        Part::Key => record.key.as_deref()?,
+        Part::Value => record.value.as_deref()?,
+    };
+    let (id, payload) = frame::split_record(schema_header(record, part), bytes)?;
+    // Every small number of eight bytes begins so, and registries count from 1.
+    if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
 }
 
 /// A record as JSON. Bytes that are no UTF-8 stand under `key_base64` and `value_base64` instead.

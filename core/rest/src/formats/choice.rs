@@ -1,6 +1,6 @@
 //! The ways in which a request names a schema.
 
-use super::{Part, Version};
+use super::{Part, Version, schema_missing, unusable_schema};
 use crate::{Code, Problem};
 use highwater_core::coordinator::schemas::SUBJECT_BYTES_MAX;
 use highwater_schema::json::shortened;
@@ -88,7 +88,8 @@ impl SchemaChoice {
             return Ok(self.subject.clone().unwrap_or_else(|| part.subject(topic)));
         }
         let Some(name) = record_name.filter(|name| (1..=SUBJECT_BYTES_MAX).contains(&name.len())) else {
-            return Err(part.unusable_schema(
+            return Err(unusable_schema(
+                part,
                 "It has no record name or title for this subject_name_strategy: send subject instead.",
             ));
         };
@@ -97,7 +98,7 @@ impl SchemaChoice {
 
     /// Parses the text that was sent. That can take long.
     pub fn parse(&self, part: Part) -> Result<Schema, Problem> {
-        let (kind, text) = self.kind.zip(self.text.as_deref()).ok_or_else(|| part.schema_missing())?;
+        let (kind, text) = self.kind.zip(self.text.as_deref()).ok_or_else(|| schema_missing(part))?;
         Schema::parse(kind, text, &[]).map_err(|why| invalid(part, &why))
     }
 
@@ -109,14 +110,14 @@ impl SchemaChoice {
                 "Schema {id} has the type {}, and the request says {kind}: change one of them.",
                 version.kind
             );
-            return Err(part.unusable_schema(&why));
+            return Err(unusable_schema(part, &why));
         }
         if let Some(rule) = &version.encryption_rule {
             let why = format!(
                 "Schema {id} has the rule {}, which encrypts data, and this port runs no rules: write with a Kafka client.",
                 shortened(rule)
             );
-            return Err(part.unusable_schema(&why));
+            return Err(unusable_schema(part, &why));
         }
         Ok(())
     }

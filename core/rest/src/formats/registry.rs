@@ -1,6 +1,6 @@
 //! What the port asks the schema registry, and what the answers mean.
 
-use super::{Part, UsedSchema};
+use super::{Part, UsedSchema, unusable_schema};
 use crate::{Code, Problem};
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::Subject;
@@ -194,13 +194,15 @@ impl Refusal {
     /// What a writer is told.
     pub fn into_problem(self, part: Part) -> Problem {
         match self {
-            Self::Absent(why) => part.unusable_schema(&format!("{why} Register it first, or send its text.")),
+            Self::Absent(why) => {
+                unusable_schema(part, &format!("{why} Register it first, or send its text."))
+            }
             Self::Forbidden(why) => Problem::new(Code::Forbidden, why),
             Self::Invalid(why) => {
                 Problem::new(Code::InvalidSchema, format!("The {}'s schema is refused. {why}", part.name()))
             }
             Self::Away(why) => Problem::new(Code::Unavailable, why),
-            Self::Other(why) => part.unusable_schema(&why),
+            Self::Other(why) => unusable_schema(part, &why),
         }
     }
 }

@@ -100,11 +100,11 @@ impl<'a> StoredRecord<'a> {
 
     /// The schema that a part names, in its first bytes or in a header, and the bytes for it.
     pub fn split(&self, part: Part) -> Option<(SchemaId, Cow<'a, [u8]>)> {
-        let (bytes, name) = match part {
-            Part::Key => (self.key?, frame::KEY_HEADER),
-            Part::Value => (self.value?, frame::VALUE_HEADER),
+        let bytes = match part {
+            Part::Key => self.key?,
+            Part::Value => self.value?,
         };
-        let header = self.headers.iter().rfind(|header| header.key == name.as_bytes());
+        let header = self.headers.iter().rfind(|header| header.key == part.header_name().as_bytes());
         let named = frame::split_record(header.and_then(|header| header.value.as_deref()), bytes);
         // Every small number of eight bytes begins with the id 0, and registries count from 1.
         named.filter(|(id, _)| *id != SchemaId::Id(0))

@@ -51,7 +51,7 @@ pub(super) struct Sample {
 
 #[derive(Serialize)]
 struct Carried {
-    part: Part,
+    part: &'static str,
     /// As a record has it.
     schema: Value,
     records: usize,
@@ -130,7 +130,14 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, Strin
 
 impl Carried {
     fn new(part: Part, decoded: &Decoded) -> Self {
-        Self { part, schema: decoded.schema(), records: 0, undecoded: 0, reason: None, versions: Vec::new() }
+        Self {
+            part: part.name(),
+            schema: decoded.schema(),
+            records: 0,
+            undecoded: 0,
+            reason: None,
+            versions: Vec::new(),
+        }
     }
 
     fn count(&mut self, decoded: &Decoded) {

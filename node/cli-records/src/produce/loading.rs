@@ -13,6 +13,7 @@ use highwater_core::time::Timestamp;
 use highwater_registry_client::{Decoder, Encoders, Part};
 use highwater_report::CliError;
 use highwater_report::client::Client;
+use highwater_report::record::framed;
 use highwater_schema::frame::{KEY_HEADER, SchemaId, VALUE_HEADER};
 use serde_json::Value;
 use std::time::Duration;
@@ -118,7 +119,7 @@ impl<'a> Loading<'a> {
         let NewRecord { timestamp, key, value, headers } = record.clone();
         let lane = Lane { topic: self.args.topic.as_str().into(), partition: PartitionIndex(0) };
         let record = ConsumedRecord { lane, offset: Offset::ZERO, timestamp, key, value, headers };
-        let Some((id, _)) = part.split(&record) else { return Ok(()) };
+        let Some((id, _)) = framed(&record, part) else { return Ok(()) };
         let decoded = self.decoder.decode(&record, &record.lane.topic).await;
         let name = part.name();
         let flag = if part == Part::Key { "--key-schema" } else { "--schema" };

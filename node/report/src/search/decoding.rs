@@ -1,6 +1,6 @@
 //! The JSON of keys and values that name a schema, for the filter. A search keeps the schemas that it meets at hand.
 
-use crate::record::Part;
+use crate::record::{Part, framed};
 use crate::sought::Filter;
 use highwater_client::ConsumedRecord;
 use highwater_core::share::origin_of;
@@ -35,7 +35,7 @@ pub(super) struct Decoding {
 }
 
 pub(super) fn names_schema(record: &ConsumedRecord) -> bool {
-    Part::Value.split(record).is_some() || Part::Key.split(record).is_some()
+    framed(record, Part::Value).is_some() || framed(record, Part::Key).is_some()
 }
 
 impl Decoding {
@@ -51,7 +51,7 @@ impl Decoding {
     }
 
     async fn part(&mut self, record: &ConsumedRecord, part: Part, topic: &Arc<str>) -> Option<String> {
-        let (id, payload) = part.split(record)?;
+        let (id, payload) = framed(record, part)?;
         let name = (id, part, topic.clone());
         if !self.known.contains_key(&name) {
             if self.known.len() == SCHEMAS_MAX {

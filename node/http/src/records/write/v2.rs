@@ -5,7 +5,7 @@ use crate::records::caller::Caller;
 use crate::records::formats::{self, Encoded};
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
-use highwater_rest::formats::{Part, SchemaChoice};
+use highwater_rest::formats::{Part, SchemaChoice, schema_missing};
 use highwater_rest::write::v2::{self, Request, in_record};
 use highwater_rest::write::{Draft, memory_bytes_of};
 use highwater_rest::{Code, Problem, media};
@@ -90,7 +90,7 @@ async fn encode(
         let data = Vec::from_iter(drafts.iter_mut().map(|draft| data_of(draft, part).take()));
         let Some(choice) = choice else {
             if data.iter().any(Option::is_some) {
-                return Err(part.schema_missing());
+                return Err(schema_missing(part));
             }
             continue;
         };
