@@ -237,10 +237,13 @@ impl FrameHandler for Calls {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         match postcard::take_from_bytes(&frame.header) {
             Ok(((number, step), _)) if frame.version == VERSION => {
-                self.handle(from.id, number, step, frame.payload)
+                self.handle(from.id, number, step, frame.payload);
             }
             _ => {
-                tracing::warn!(from = from.id.0, "a message between HTTP ports cannot be read; it is dropped")
+                tracing::warn!(
+                    from = from.id.0,
+                    "a message between HTTP ports cannot be read; it is dropped"
+                );
             }
         }
     }

@@ -62,7 +62,7 @@ impl Wire {
     }
 
     /// Drops what the client sends. Ready when it has hung up.
-    pub(super) fn poll_hang_up(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_hang_up(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut space = [const { std::mem::MaybeUninit::uninit() }; 8192];
         loop {
             let mut buffer = ReadBuf::uninit(&mut space);

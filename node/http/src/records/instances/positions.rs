@@ -119,7 +119,7 @@ impl Instance {
             for (at, position) in self.list_offsets(&client, &partitions, time).await? {
                 match position? {
                     Position { offset: Offset(..0), .. } if time.0 >= 0 => {
-                        lookups.entry(offsets::LATEST).or_default().push(at)
+                        lookups.entry(offsets::LATEST).or_default().push(at);
                     }
                     position => found.push((at, position)),
                 }
