@@ -3,7 +3,8 @@
 use super::Part;
 use super::text::{write_base64, write_json, write_number, write_string};
 use crate::Format;
-use highwater_core::batch::Header;
+use highwater_core::batch::{Header, Record};
+use highwater_core::ids::PartitionIndex;
 use highwater_schema::frame::{self, SchemaId};
 use highwater_schema::{Kind, Schema};
 use std::borrow::Cow;
@@ -92,6 +93,19 @@ impl Decoded {
 }
 
 impl<'a> StoredRecord<'a> {
+    /// A record that was fetched from this partition.
+    pub fn new(topic: &'a str, partition: PartitionIndex, record: &'a Record) -> Self {
+        Self {
+            topic,
+            partition: partition.0,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &record.headers,
+        }
+    }
+
     /// Whether the registry has a say. If not, the record looks the same for all callers.
     pub fn needs_schemas(&self, showing: Showing) -> bool {
         matches!(showing, Showing::Automatic | Showing::Schema)

@@ -318,7 +318,7 @@ impl Session {
         out: &mut Vec<u8>,
     ) -> Result<(), Problem> {
         let showing = self.stream.showing;
-        let borrowed = stored(&self.stream.topic, partition, record);
+        let borrowed = StoredRecord::new(&self.stream.topic, partition, record);
         if !formats::may_see(&self.gateway, &self.stream.caller, borrowed).await? {
             return Ok(());
         }
@@ -332,7 +332,11 @@ impl Session {
         let record = record.clone();
         let mut text = out.clone();
         let write = move || {
-            stored(&topic, partition, &record).write(showing, &DecodedRecord::default(), &mut text);
+            StoredRecord::new(&topic, partition, &record).write(
+                showing,
+                &DecodedRecord::default(),
+                &mut text,
+            );
             text
         };
         *out = self.gateway.apart_for(&self.stream.caller, write).await?;
@@ -365,18 +369,6 @@ impl Drop for Session {
         let mut state = streams.state.lock();
         state.wakers.remove(&self.stream.id.serial);
         state.hub.close(self.stream.id);
-    }
-}
-
-fn stored<'a>(topic: &'a str, partition: PartitionIndex, record: &'a Record) -> StoredRecord<'a> {
-    StoredRecord {
-        topic,
-        partition: partition.0,
-        offset: record.offset.0,
-        timestamp: record.timestamp.0,
-        key: record.key.as_deref(),
-        value: record.value.as_deref(),
-        headers: &record.headers,
     }
 }
 

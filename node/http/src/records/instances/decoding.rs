@@ -97,7 +97,7 @@ pub(super) async fn show(
     if size > JSON_BYTES_MAX {
         return Err(too_large());
     }
-    let borrowed = stored(named, record);
+    let borrowed = StoredRecord::new(&named.topic, named.index, record);
     if size <= INLINE_BYTES_MAX || borrowed.needs_schemas(showing) {
         formats::show(gateway, caller, showing, borrowed, out).await?;
     } else {
@@ -105,24 +105,16 @@ pub(super) async fn show(
         let record = record.clone();
         let mut json = out.clone();
         let write = move || {
-            stored(&named, &record).write(showing, &DecodedRecord::default(), &mut json);
+            StoredRecord::new(&named.topic, named.index, &record).write(
+                showing,
+                &DecodedRecord::default(),
+                &mut json,
+            );
             json
         };
         *out = gateway.apart_for(caller, write).await?;
     }
     if out.len() - before > JSON_BYTES_MAX { Err(too_large()) } else { Ok(()) }
-}
-
-fn stored<'a>(named: &'a NamedPartition, record: &'a Record) -> StoredRecord<'a> {
-    StoredRecord {
-        topic: &named.topic,
-        partition: named.index.0,
-        offset: record.offset.0,
-        timestamp: record.timestamp.0,
-        key: record.key.as_deref(),
-        value: record.value.as_deref(),
-        headers: &record.headers,
-    }
 }
 
 pub(super) fn unreadable(named: &NamedPartition, offset: Offset, why: &str) -> Problem {
