@@ -97,8 +97,8 @@ pub enum Command {
     Poll(PollLimits),
 }
 
-/// Reads a date with a time of day. The error says what is wrong with it.
-type ParseTime = fn(&str) -> Result<Timestamp, String>;
+/// Reads a date with a time of day.
+type ParseTime = fn(&str) -> Option<Timestamp>;
 
 impl Command {
     /// Reads a request.
@@ -219,8 +219,8 @@ fn seek(mut fields: Fields, parse_time: ParseTime) -> Result<Command, Problem> {
     }
     for mut item in times.unwrap_or_default() {
         let text = item.text("timestamp")?.ok_or_else(|| item.missing("timestamp"))?;
-        let time = text.parse().map(time_of_number).or_else(|_| parse_time(&text));
-        let time = time.map_err(|_| item.wrong("timestamp", "a time such as 2026-05-04T12:00:00Z"))?;
+        let time = text.parse().ok().map(time_of_number).or_else(|| parse_time(&text));
+        let time = time.ok_or_else(|| item.wrong("timestamp", "a time such as 2026-05-04T12:00:00Z"))?;
         // Negative times have other meanings in ListOffsets.
         targets.push((partition(&mut item)?, SeekTarget::Time(time.max(Timestamp(0)))));
     }

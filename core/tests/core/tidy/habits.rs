@@ -8,7 +8,7 @@ type Habit = (&'static str, fn(&str) -> bool, usize);
 const HABITS: [Habit; 4] = [
     ("write one assignment for each variable", assigns_a_tuple, 816),
     ("write `if` where a condition is meant", |line| line.contains(".filter(|_| "), 211),
-    ("give the error a type", |line| line.contains("-> Result<") && line.contains(", String>"), 376),
+    ("give the error a type", |line| line.contains("-> Result<") && line.contains(", String>"), 375),
     ("write \"at most N\"", says_so_many, 252),
 ];
 

@@ -122,7 +122,8 @@ impl Instance {
         else {
             return Err(Problem::new(Code::NotFound, "This is not a route of a consumer instance."));
         };
-        let command = Command::parse(action, &Query::parse(query), &request.body, datetime::parse)?;
+        let command =
+            Command::parse(action, &Query::parse(query), &request.body, |text| datetime::parse(text).ok())?;
         let caller = match request.host == self.caller.host() {
             true => self.caller.clone(),
             false => Caller::passed_on(&self.gateway, self.caller.principal().clone(), request.host)?,
