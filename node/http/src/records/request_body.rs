@@ -1,6 +1,6 @@
 //! The body of a request, within the limits of size, time and memory.
 
-use super::caller::{Allowance, Caller, Limit, Share};
+use super::caller::{Allowance, Caller, Share, counted};
 use super::{Gateway, node_stops};
 use crate::port::body::{self, BodyError};
 use crate::port::{Boxed, Visit, headers};
@@ -36,11 +36,7 @@ pub(super) struct BodyMemory {
 impl BodyMemory {
     pub(super) fn new(request_bytes_max: usize) -> Self {
         let bytes_max = MEMORY_BYTES_MIN.max(4 * request_bytes_max);
-        let limit = |max| Limit { max, setting: "" };
-        Self {
-            allowance: Allowance::new("bytes of requests under way", limit(bytes_max), limit(bytes_max / 2)),
-            bytes_max,
-        }
+        Self { allowance: Allowance::half_per_user("bytes of requests under way", bytes_max), bytes_max }
     }
 
     /// A body must leave as much free as it has, so that large ones that stall never keep small ones out.
@@ -50,18 +46,6 @@ impl BodyMemory {
             return Err(Problem::new(Code::Unavailable, BodyError::NoMemory.to_string()));
         }
         Ok(())
-    }
-}
-
-/// Bytes that count against the memory until their last slice is dropped.
-struct Counted {
-    bytes: Vec<u8>,
-    _share: Share,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
 
@@ -168,7 +152,7 @@ impl RequestBody {
         self.bytes_read += piece.len();
         let share = gateway.bodies.allowance.take(caller, piece.len())?;
         // A copy, because a piece of a few bytes would keep a whole buffer of hyper.
-        Ok(Some(Bytes::from_owner(Counted { bytes: piece.to_vec(), _share: share })))
+        Ok(Some(counted(piece.to_vec(), share)))
     }
 
     async fn next_inflated(&mut self) -> Result<Option<Bytes>, Problem> {
@@ -203,19 +187,19 @@ impl Sender {
         };
         let read = body::whole(body, &self.visit, self.bytes_max(), &mut reserve).await;
         reserved?;
-        let counted = Counted { bytes: read.map_err(|error| self.refusal(&error))?, _share: share };
+        let bytes = counted(read.map_err(|error| self.refusal(&error))?, share);
         unread.0 = None;
-        if !is_gzip || counted.bytes.is_empty() {
-            return Ok(Bytes::from_owner(counted));
+        if !is_gzip || bytes.is_empty() {
+            return Ok(bytes);
         }
         let sender = self.clone();
-        self.gateway.apart_for(&self.caller, move || sender.inflate(&counted)).await?
+        self.gateway.apart_for(&self.caller, move || sender.inflate(&bytes)).await?
     }
 
-    fn inflate(&self, compressed: &Counted) -> Result<Bytes, Problem> {
+    fn inflate(&self, compressed: &[u8]) -> Result<Bytes, Problem> {
         let memory = &self.gateway.bodies;
         let mut share = memory.allowance.take(&self.caller, 0)?;
-        let mut decoder = MultiGzDecoder::new(compressed.as_ref());
+        let mut decoder = MultiGzDecoder::new(compressed);
         let mut bytes = Vec::new();
         loop {
             let step =
@@ -226,7 +210,7 @@ impl Sender {
                     )
                 })?;
             if step == 0 {
-                return Ok(Bytes::from_owner(Counted { bytes, _share: share }));
+                return Ok(counted(bytes, share));
             }
             if bytes.len() > self.bytes_max() {
                 return Err(self.refusal(&BodyError::TooLarge));

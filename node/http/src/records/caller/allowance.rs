@@ -1,6 +1,7 @@
 //! Limits on what callers hold at one time, such as streams: for the node, and for each user.
 
 use super::Caller;
+use bytes::Bytes;
 use highwater_broker::requests::pauses::Payer;
 use highwater_core::security::ANONYMOUS;
 use highwater_core::sorted::SortedMap;
@@ -48,6 +49,11 @@ pub(crate) struct Share {
 impl Allowance {
     pub(crate) fn new(what: &'static str, node: Limit, user: Limit) -> Arc<Self> {
         Arc::new(Self { what, node, user, held: Mutex::default() })
+    }
+
+    /// A limit that no setting names, of which one user gets half.
+    pub(crate) fn half_per_user(what: &'static str, max: usize) -> Arc<Self> {
+        Self::new(what, Limit { max, setting: "" }, Limit { max: max / 2, setting: "" })
     }
 
     pub(crate) fn take(self: &Arc<Self>, caller: &Caller, amount: usize) -> Result<Share, Problem> {
@@ -121,4 +127,18 @@ impl Drop for Share {
     fn drop(&mut self) {
         self.resize(0).expect("shrinking never fails");
     }
+}
+
+/// Bytes that keep their share of a limit until their last slice is dropped.
+pub(crate) fn counted(bytes: impl AsRef<[u8]> + Send + 'static, share: impl Send + 'static) -> Bytes {
+    struct Counted<B, S> {
+        bytes: B,
+        _share: S,
+    }
+    impl<B: AsRef<[u8]>, S> AsRef<[u8]> for Counted<B, S> {
+        fn as_ref(&self) -> &[u8] {
+            self.bytes.as_ref()
+        }
+    }
+    Bytes::from_owner(Counted { bytes, _share: share })
 }

@@ -8,7 +8,7 @@ mod contact;
 mod creation;
 mod quotas;
 
-pub(crate) use allowance::{Allowance, Limit, Share};
+pub(crate) use allowance::{Allowance, Limit, Share, counted};
 pub(crate) use contact::Contact;
 
 use super::Gateway;

@@ -2,13 +2,12 @@
 
 use super::CHARGE_BYTES_MAX;
 use super::decoding::{no_turn, try_turn};
-use crate::records::caller::{Caller, Share};
+use crate::records::caller::{Caller, counted};
 use crate::records::{Chunks, Gateway, Response};
 use bytes::Bytes;
 use highwater_broker::peers::calls::Receipt;
 use highwater_rest::Problem;
 use std::task::{Context, Poll};
-use tokio::sync::OwnedSemaphorePermit;
 
 /// A connection takes an answer of this size at once.
 const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -24,7 +23,7 @@ pub(super) fn deliver(
     let share = gateway.instances.sending.take(caller, body.len().min(CHARGE_BYTES_MAX))?;
     let is_huge = body.len() > CHARGE_BYTES_MAX;
     let turn = is_huge.then(|| try_turn(&gateway.instances.huge_sending).ok_or_else(no_turn)).transpose()?;
-    let body = Bytes::from_owner(CountedBody { body, _share: share, _turn: turn });
+    let body = counted(body, (share, turn));
     if body.len() > SMALL_BYTES_MAX {
         return Ok(Response::stream(
             media,
@@ -33,19 +32,6 @@ pub(super) fn deliver(
     }
     receipt.give();
     Ok(Response::json(media, body))
-}
-
-/// Its memory counts until the socket has taken the last byte.
-struct CountedBody {
-    body: Bytes,
-    _share: Share,
-    _turn: Option<OwnedSemaphorePermit>,
-}
-
-impl AsRef<[u8]> for CountedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.body
-    }
 }
 
 /// One chunk. The connection asks for another only when it has room again, and drops this if the client leaves first.

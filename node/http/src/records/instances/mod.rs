@@ -73,13 +73,7 @@ impl Instances {
     pub(crate) fn new(setup: &Setup) -> Self {
         tokio::spawn(home::serve(setup.gateway.clone(), setup.node.calls().serve()));
         tokio::spawn(tenure::watch(setup.gateway.clone()));
-        let memory = |what| {
-            Allowance::new(
-                what,
-                Limit { max: MEMORY_BYTES_MAX, setting: "" },
-                Limit { max: MEMORY_BYTES_MAX / 2, setting: "" },
-            )
-        };
+        let memory = |what| Allowance::half_per_user(what, MEMORY_BYTES_MAX);
         Self {
             residents: Mutex::default(),
             elsewhere: Mutex::default(),

@@ -11,7 +11,7 @@ mod v3;
 pub(crate) use v2::answer as v2;
 pub(crate) use v3::answer as v3;
 
-use super::caller::{Allowance, Caller, Limit, Share};
+use super::caller::{Allowance, Caller, Share};
 use super::{Gateway, Setup};
 use bytes::Bytes;
 use highwater_broker::node::Node;
@@ -83,17 +83,15 @@ impl Writer {
     pub(crate) fn new(setup: &Setup) -> Self {
         let bytes_max = STREAM_MEMORY_BYTES.max(setup.settings.request_bytes_max.saturating_mul(4));
         let streams_max = STREAMS_MIN.max(setup.settings.streams_max / STREAMS_DIVISOR);
-        let allowance =
-            |what, max| Allowance::new(what, Limit { max, setting: "" }, Limit { max: max / 2, setting: "" });
         Self {
             producer: Producer::start(setup),
             destinations: Mutex::default(),
             small_memory: Arc::new(Semaphore::new(SMALL_MEMORY_BYTES)),
             large_memory: Arc::new(Semaphore::new(LARGE_MEMORY_BYTES)),
-            open_streams: allowance("open streams of version 3", streams_max),
-            arriving_records: allowance("bytes in unfinished requests", bytes_max),
-            unread_reports: allowance("bytes of unread reports", bytes_max),
-            large_answers: allowance("bytes of unread answers", LARGE_MEMORY_BYTES),
+            open_streams: Allowance::half_per_user("open streams of version 3", streams_max),
+            arriving_records: Allowance::half_per_user("bytes in unfinished requests", bytes_max),
+            unread_reports: Allowance::half_per_user("bytes of unread reports", bytes_max),
+            large_answers: Allowance::half_per_user("bytes of unread answers", LARGE_MEMORY_BYTES),
         }
     }
 
@@ -196,20 +194,4 @@ const fn data_of(draft: &mut Draft, part: Part) -> &mut Option<Bytes> {
         Part::Key => &mut draft.record.key,
         Part::Value => &mut draft.record.value,
     }
-}
-
-/// Bytes of an answer that count towards a limit until the socket has taken them.
-fn counted(text: Vec<u8>, share: Box<dyn Send>) -> Bytes {
-    struct Counted {
-        text: Vec<u8>,
-        _share: Box<dyn Send>,
-    }
-
-    impl AsRef<[u8]> for Counted {
-        fn as_ref(&self) -> &[u8] {
-            &self.text
-        }
-    }
-
-    Bytes::from_owner(Counted { text, _share: share })
 }

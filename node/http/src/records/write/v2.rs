@@ -1,7 +1,7 @@
 //! `POST /topics/T`: every record is checked before the first is written.
 
-use super::{PARTS, bytes_of, compute, counted, data_of, destination, enlarge, reserve};
-use crate::records::caller::Caller;
+use super::{PARTS, bytes_of, compute, data_of, destination, enlarge, reserve};
+use crate::records::caller::{Caller, counted};
 use crate::records::formats::{self, Encoded};
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
@@ -73,7 +73,7 @@ pub(crate) async fn answer(
     let outcomes = gateway.writer.write(&destination, drafts, &room).await;
     let (status, text) =
         compute(gateway, &caller, &room, move || Ok(v2::answer(&outcomes, schema_ids))).await?;
-    Ok(Response::json(media::V2, counted(text.into_bytes(), Box::new(share))).with_status(status))
+    Ok(Response::json(media::V2, counted(text.into_bytes(), share)).with_status(status))
 }
 
 /// Encodes keys and values, but registers nothing yet. The drafts get the bytes for the checks.

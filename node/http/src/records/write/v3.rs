@@ -3,8 +3,8 @@
 //! The status waits for the first records. So a request with one record gets that record's status, even in chunks.
 
 use super::input::Input;
-use super::{Destination, PARTS, Room, compute, counted, data_of, destination, enlarge, reports, reserve};
-use crate::records::caller::{Caller, Share};
+use super::{Destination, PARTS, Room, compute, data_of, destination, enlarge, reports, reserve};
+use crate::records::caller::{Caller, Share, counted};
 use crate::records::formats::{Encoded, Encoder};
 use crate::records::{Call, Gateway, RequestBody, Response, node_stops};
 use bytes::Bytes;
@@ -126,7 +126,7 @@ impl Session {
     }
 
     fn into_response(mut self, share: Option<Share>) -> Response {
-        let text = counted(self.reporter.take(), Box::new(share));
+        let text = counted(self.reporter.take(), share);
         Response::json(media::JSON, text).with_status(self.reporter.status())
     }
 
