@@ -175,28 +175,19 @@ fn handlers_do_not_know_the_node() {
 }
 
 #[test]
-fn crates_that_are_not_optimised_start_no_server() {
-    let is_unoptimised =
-        |s: &Source| s.path.starts_with("node/src/") || production(s, &["node/admin", "node/cli-common"]);
-    let found = offences(is_unoptimised, &["Broker::start", ".also_serve("]);
-    assert_none(
-        "the server would be compiled without optimisation: see node/platform/src/clients.rs",
-        &found,
-    );
-}
-
-#[test]
-fn packages_and_parsers_of_unauthenticated_input_are_optimised() {
+fn the_release_profile_optimises_every_crate() {
     let manifest = include_str!("../../../../Cargo.toml");
-    let table = |name: &str| manifest.split("\n[").find(|table| table.starts_with(name)).expect("a table");
-    let parsers =
-        ["asn1-rs", "der-parser", "http", "httparse", "hyper", "jsonwebtoken", "nom", "x509-parser"];
-    for name in
-        table("profile.release.package").lines().filter_map(|line| line.strip_suffix(".opt-level = 0"))
-    {
-        assert!(!parsers.contains(&name), "{name} parses what unauthenticated clients send");
-        let is_overridden = table("profile.dist.package").contains(&format!("\n{name}.opt-level = \"s\""));
-        assert!(is_overridden, "add {name} to [profile.dist.package]");
+    let settings: Vec<_> = manifest
+        .split("\n[")
+        .filter(|table| table.starts_with("profile.release") || table.starts_with("profile.dist"))
+        .flat_map(str::lines)
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.split_once("opt-level"))
+        .collect();
+    assert!(!settings.is_empty(), "found no opt-level in the release profile of Cargo.toml");
+    for (package, level) in settings {
+        let is_unoptimised = level.trim_start_matches([' ', '=']).starts_with('0');
+        assert!(!is_unoptimised, "the release profile must optimise every crate: {package}opt-level{level}");
     }
 }
 
