@@ -46,8 +46,10 @@ impl Plan {
 pub struct RunResult {
     /// The seed it ran with.
     pub seed: u64,
-    /// The hash of its trace (O42).
+    /// The hash of the times and numbers in its trace, which does not depend on names or wording (O42).
     pub hash: u64,
+    /// The hash of the complete text of its trace (O42).
+    pub text_hash: u64,
     /// What an oracle found wrong.
     pub complaint: Option<Complaint>,
     /// What happened how often.
@@ -136,14 +138,15 @@ fn run_here<F: Future<Output = ()> + 'static>(
         let text = text.or_else(|| payload.downcast_ref::<&str>().map(|text| (*text).to_owned()));
         world.history().complain("panic", text.unwrap_or_else(|| "no message".to_owned()));
     }
-    let (hash, story, tail, simulated) = {
+    let (hash, text_hash, story, tail, simulated) = {
         let trace = world.trace();
-        (trace.hash(), trace.story(), trace.tail(), trace.simulated())
+        (trace.hash(), trace.text_hash(), trace.story(), trace.tail(), trace.simulated())
     };
     let history = world.history();
     RunResult {
         seed,
         hash,
+        text_hash,
         complaint: history.complaint.clone(),
         totals: history.totals,
         guards: guards::counts(),

@@ -11,6 +11,8 @@ const KEPT_MAX: usize = 20;
 /// How many of the lines are kept that tell the story.
 const STORY_MAX: usize = 40;
 
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+
 /// The events of a run.
 #[derive(Debug)]
 pub struct Trace {
@@ -18,6 +20,7 @@ pub struct Trace {
     /// When the last event was noted, from the begin.
     last: Duration,
     hash: u64,
+    text_hash: u64,
     kept: VecDeque<String>,
     /// What went wrong with nodes, and what they said of it.
     story: VecDeque<String>,
@@ -30,7 +33,8 @@ impl Trace {
         Self {
             begun: Instant::now(),
             last: Duration::ZERO,
-            hash: 0xcbf2_9ce4_8422_2325,
+            hash: FNV_OFFSET_BASIS,
+            text_hash: FNV_OFFSET_BASIS,
             kept: VecDeque::new(),
             story: VecDeque::new(),
             is_printing,
@@ -41,9 +45,8 @@ impl Trace {
     pub fn note(&mut self, event: impl Display) {
         self.last = self.begun.elapsed();
         let line = timed(self.last, event);
-        for byte in line.bytes() {
-            self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
+        self.hash = fnv1a(self.hash, &hash_numbers(&line).to_le_bytes());
+        self.text_hash = fnv1a(self.text_hash, line.as_bytes());
         self.show(line);
     }
 
@@ -86,9 +89,15 @@ impl Trace {
         self.kept.push_back(line);
     }
 
-    /// FNV-1a over all lines so far.
+    /// The hash of the order, the times and the numbers of all events so far. It ignores their wording, so it can show that
+    /// a refactoring has not changed a run.
     pub const fn hash(&self) -> u64 {
         self.hash
+    }
+
+    /// The hash of the complete text of all events so far. It is comparable only between runs of the same build.
+    pub const fn text_hash(&self) -> u64 {
+        self.text_hash
     }
 
     /// The simulated time since the beginning.
@@ -110,4 +119,27 @@ impl Trace {
 /// A line of the trace. Formatting the time as a float would take longer than all the rest.
 fn timed(at: Duration, text: impl Display) -> String {
     format!("{:>5}.{:06} {text}", at.as_secs(), at.subsec_micros())
+}
+
+fn fnv1a(hash: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
+}
+
+/// Hashes the numbers in a line. Their order does not count, because rewording a message may change it.
+fn hash_numbers(line: &str) -> u64 {
+    let numbers = line.as_bytes().split(|byte| !byte.is_ascii_digit()).filter(|digits| !digits.is_empty());
+    numbers.map(|digits| fnv1a(FNV_OFFSET_BASIS, digits)).fold(0, u64::wrapping_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::hash_numbers;
+
+    #[test]
+    fn the_hash_of_a_line_depends_on_its_numbers_and_not_on_its_wording() {
+        let hash = hash_numbers("node 2 truncates at offset 17");
+        assert_eq!(hash, hash_numbers("offset 17: truncation on broker 2"));
+        assert_ne!(hash, hash_numbers("node 2 truncates at offset 18"));
+        assert_ne!(hash, hash_numbers("node 21 truncates at offset 7"));
+    }
 }

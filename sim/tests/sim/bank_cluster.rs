@@ -63,7 +63,7 @@ fn found_by(removed: &str, base: &ClusterPlan, expect: &[&str]) {
         }
         println!("{removed}: seed {seed}: {} {}", complaint.oracle, complaint.what);
         let again = run(&planted);
-        assert_eq!(again.hash, outcome.hash, "{removed}: seed {seed} is one run");
+        assert_eq!(again.text_hash, outcome.text_hash, "{removed}: seed {seed} is one run");
         let sound = run(&ClusterPlan { seed, ..base.clone() });
         assert_eq!(sound.complaint, None, "{removed}: seed {seed} is sound as the code is");
         return;

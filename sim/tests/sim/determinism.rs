@@ -11,8 +11,8 @@ const CLUSTER_SEEDS: [u64; 3] = [1, 2, 3];
 const ASK: &str = "HIGHWATER_HASH_OF";
 
 fn hashes() -> String {
-    let alone = SEEDS.iter().map(|seed| (seed, run(&Plan::of(*seed)).hash));
-    let several = CLUSTER_SEEDS.iter().map(|seed| (seed, cluster::run(&ClusterPlan::of(*seed)).hash));
+    let alone = SEEDS.iter().map(|seed| (seed, run(&Plan::of(*seed)).text_hash));
+    let several = CLUSTER_SEEDS.iter().map(|seed| (seed, cluster::run(&ClusterPlan::of(*seed)).text_hash));
     alone.chain(several).map(|(seed, hash)| format!("{seed}={hash:016x}")).collect::<Vec<_>>().join(" ")
 }
 
