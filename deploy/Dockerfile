@@ -6,7 +6,7 @@ ENV RUSTUP_TOOLCHAIN=1.95.0
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --profile dist --locked -p highwater && cp target/dist/highwater /highwater && mkdir /data
+    cargo build --release --locked -p highwater && cp target/release/highwater /highwater && mkdir /data
 
 # glibc, no shell, and a user that is not root
 FROM gcr.io/distroless/cc-debian12:nonroot

@@ -1,5 +1,5 @@
 //! The commands that move records: `produce`, `consume` and `bench`. They are a crate of their own so that the compiler
-//! optimises them fully, which the other commands do not need.
+//! optimises them for speed, which the other commands do not need.
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.

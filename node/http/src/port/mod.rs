@@ -1,6 +1,6 @@
 //! An HTTP/1 server in front of a [`Service`]. It knows connections, and no routes.
 //!
-//! Sockets and services are boxed, so that hyper is compiled once, and in this optimised crate.
+//! Sockets and services are boxed, so that hyper's generic code is compiled only once.
 
 pub(crate) mod body;
 mod connection;

@@ -1,6 +1,4 @@
 //! A search through any number of records, in the memory of two fetches and one unpacked batch.
-//!
-//! All that is done for each record is here and not generic, because the web UI's own crate is compiled without optimisation.
 
 mod decoding;
 pub mod export;
