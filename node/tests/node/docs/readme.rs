@@ -1,6 +1,6 @@
 //! The commands of the README and of two pages of the manual, pasted in order into a shell whose home is empty.
 //!
-//! The lines that begin with `cargo` install and test the project itself; `.ci/run` runs those.
+//! The lines that begin with `cargo` build, install and test the project itself; `.ci/run` runs those.
 
 use super::root;
 use crate::ports::cluster_ports;
