@@ -1,16 +1,16 @@
-//! The part of a replica that only a follower has: it copies the log of its leader, after both agree on what came
-//! before.
+//! The follower's part of a replica: it copies the leader's log, after truncating any suffix that diverges from
+//! that log.
 //!
 //! ```text
-//!  fetch_position --> the leader --> Replicate{Data}       append, and then high watermark and log start
-//!                                    Replicate{Diverging}  cut to what both may share, ask again (KIP-101, KIP-279)
-//!                                    Replicate{OutOfRange} start over at the leader's log start
-//!                                    Replicate{InStore}    start over at the end of the object store
+//!  fetch_position --> the leader --> Replicate{Data}: append, then adopt high watermark and log start
+//!                                    Replicate{Diverging}: truncate, then fetch again (KIP-101, KIP-279)
+//!                                    Replicate{OutOfRange}: truncate, or reset to the leader's log start
+//!                                    Replicate{InStore}: reset the log to the end of the object store
 //! ```
 //!
-//! A follower cuts its log only where the leader of its own epoch says that both differ, by epoch and offset. It never
-//! cuts at its high watermark, which may be behind what was acknowledged. It drops an answer that is not for its
-//! present position.
+//! A follower truncates its log only where the leader of its current epoch reports a divergence, by epoch and
+//! offset. It never truncates to its high watermark, which may be below records that were already acknowledged.
+//! It drops any reply that does not match its current fetch position.
 
 use super::exchange::{CutReason, Replicated, ReplicatedOutcome};
 use super::message::FetchPosition;
@@ -21,19 +21,19 @@ use crate::machine::Outbox;
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// What a follower knows.
+/// The state of a replica in the follower role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerState {
-    /// Whom it follows, if there is a leader.
+    /// The broker to fetch from, or `None` while the partition has no leader to follow.
     pub leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
-    /// The registration that says so.
+    /// The partition epoch of the metadata that named this leader.
     pub partition_epoch: PartitionEpoch,
-    /// What the leader last told, to be taken over as far as the log holds it.
+    /// The offsets in the leader's latest reply. The follower adopts them as far as its own log reaches.
     told: Told,
 }
 
-/// The leader's offsets.
+/// The high watermark and log start offset that the leader reported in a fetch reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Told {
     high_watermark: Offset,
@@ -50,25 +50,27 @@ impl FollowerState {
         Self { leader, leader_epoch, partition_epoch, told }
     }
 
-    /// Takes a newer registration of the same leadership.
+    /// Copies the leader and partition epoch from a newer state with the same leader epoch.
     pub(super) const fn renew(&mut self, newer: &Self) {
         self.leader = newer.leader;
         self.partition_epoch = newer.partition_epoch;
     }
 }
 
-/// Why an answer of the leader is not taken.
+/// The reason why a follower ignores a fetch reply from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotReplicated {
-    /// It answers another position, epoch or leader than the present: nothing is wrong.
+    /// The reply is for a position, epoch or leader that is no longer current. This is normal and no error.
     Stale,
-    /// Its batches cannot stand where they would.
+    /// The reply's batches do not continue the local log in offset or epoch. The string describes the mismatch.
     Misfit(&'static str),
 }
 
 impl Replica {
-    /// Whom to fetch from, and from where; none while there is no leader to follow, or while the log's end is not
-    /// settled.
+    /// Returns the leader to fetch from and the position to fetch at.
+    ///
+    /// Returns `None` if the replica follows no leader, has an append or truncation in flight, or waits for the
+    /// object store.
     pub fn fetch_position(&self) -> Option<(BrokerId, FetchPosition)> {
         let Role::Follower(follower) = &self.role else { return None };
         let leader = follower.leader?;
@@ -86,12 +88,12 @@ impl Replica {
         Some((leader, position))
     }
 
-    /// Whether all that was asked of the log is done.
+    /// Whether the log has no append or truncation in flight.
     pub(super) fn is_settled(&self) -> bool {
         self.log.end == self.log.next && !self.log.is_cutting
     }
 
-    /// Whether an answer of a leader is to be taken; see [`super::Input::Replicate`].
+    /// Checks whether the follower can apply a fetch reply from the leader; see [`super::Input::Replicate`].
     pub(crate) fn check_replicated(&self, replicated: &Replicated) -> Result<(), NotReplicated> {
         let Some((leader, position)) = self.fetch_position() else { return Err(NotReplicated::Stale) };
         let is_mine = guard!(ReplicaAnswerLeader, replicated.leader == leader)
@@ -114,7 +116,8 @@ impl Replica {
         }
     }
 
-    /// Continuity: offsets and epochs rise, and none is of an epoch that the leader cannot have.
+    /// Checks that `batches` continue the log: offsets increase, epochs never decrease, and no epoch exceeds
+    /// `leader_epoch`.
     pub(super) fn check_batches(
         &self,
         batches: &[StampedBatch],
@@ -123,7 +126,7 @@ impl Replica {
         let (mut next, mut epoch) = (self.log.end, self.epochs.latest());
         for (n, batch) in batches.iter().enumerate() {
             let header = &batch.header;
-            // An empty log may begin inside of the leader's first batch (KIP-107).
+            // An empty log may start in the middle of the leader's first batch (KIP-107).
             let is_within = n == 0 && self.is_empty() && header.next_offset() > next;
             if header.base_offset < next && !is_within {
                 return Err(NotReplicated::Misfit("a batch begins before the log's end"));
@@ -143,15 +146,17 @@ impl Replica {
         self.log.local_start == self.log.end
     }
 
-    /// Whether the leader's log starts at this one's end, inside of a batch that this one lacks. Then the records here are not
-    /// the leader's, and no epoch shows it: the leader has none from before its start.
+    /// Whether the leader's log starts at the local log end, in the middle of a batch that the local log lacks.
+    /// The local records then belong to a different history. Epochs cannot reveal this, because the leader
+    /// retains no epochs from before its log start.
     fn has_other_history(&self, batches: &[StampedBatch], log_start: Offset) -> bool {
         let overlaps = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
         overlaps && log_start == self.log.end && !self.is_empty()
     }
 
-    /// Whether this empty copy starts behind its leader's. A cut has moved the leader's start back, and an empty log has no
-    /// epoch that would show it. The topic may have been promoted since.
+    /// Whether this empty mirror replica starts at a higher offset than its leader. This happens when a
+    /// truncation has moved the leader's log start back, and an empty log has no epoch that would reveal it.
+    /// The topic may have been promoted since the truncation.
     fn starts_too_late(
         &self,
         batches: &[StampedBatch],
@@ -198,11 +203,13 @@ impl Replica {
         out: &mut Outbox<Effect>,
     ) {
         if let Some(first) = batches.first().filter(|first| first.header.base_offset < self.log.end) {
-            // The log begins with the whole batch, and its start stays inside of it, as on the leader. Nothing is
-            // waited for: there is nothing to lose, and storage effects run in order.
+            // Restart the log at the batch's base offset. The log start offset stays inside the batch, as on
+            // the leader. There is no need to wait for the reset: the log is empty, and storage effects run in
+            // order.
             out.push(Effect::StartOver { at: first.header.base_offset, reason: CutReason::WithinBatch });
             self.log.start_kept = self.log.start_kept.min(first.header.base_offset);
-            // Deleted batches at these offsets were of another history, and so is what they say of their producers.
+            // Deleted batches at these offsets belonged to a different history, so the producer state derived
+            // from them is invalid.
             if self.producers.wrote_at_or_behind(first.header.base_offset) {
                 self.producers = super::Producers::new();
             }
@@ -212,7 +219,7 @@ impl Replica {
             let header = batch.header;
             let assigned =
                 self.epochs.assign(header.leader_epoch, header.base_offset.max(self.log.local_start));
-            assert!(assigned, "check_batches saw rising epochs");
+            assert!(assigned, "check_batches verified that epochs do not decrease");
             self.note_producer(now, &batch);
             self.log.next = header.next_offset();
             self.log.unflushed_since.get_or_insert(now.mono);
@@ -223,8 +230,8 @@ impl Replica {
         }
     }
 
-    /// Takes the leader's high watermark and log start over, as far as this log, which the leader has verified, has
-    /// what they stand for.
+    /// Adopts the high watermark and log start offset that the leader reported. The high watermark is capped at
+    /// the end of the local log, which the leader has verified, and the log start at the high watermark.
     pub(super) fn take_over_offsets(&mut self, out: &mut Outbox<Effect>) {
         let Role::Follower(FollowerState { told, .. }) = self.role else { return };
         let high_watermark = told.high_watermark.min(self.log.end);
@@ -237,8 +244,8 @@ impl Replica {
         }
     }
 
-    /// The leader's log parts from this one: nothing behind the smaller end of the largest common epoch is kept. If
-    /// the logs part even earlier, the next fetch finds it (KIP-279).
+    /// Handles a divergence from the leader's log: truncates to the lower of the two end offsets of the largest
+    /// common epoch. If the logs diverge even earlier, the next fetch detects that (KIP-279).
     fn reconcile(&mut self, theirs: EpochEnd, out: &mut Outbox<Effect>) {
         let ours = self.epochs.end_offset_for(theirs.epoch, self.log.end);
         let ours = if ours == EpochEnd::UNDEFINED { self.log.local_start } else { ours.end };
@@ -252,7 +259,9 @@ impl Replica {
         }
     }
 
-    /// Decided by the ends that the leader had when it refused; those of a later moment may say the opposite (PR-10).
+    /// Truncates or resets the log after the leader rejected the fetch offset as out of range. Uses the log
+    /// start and end that the leader had at the time of the rejection, because later values could lead to the
+    /// opposite decision (PR-10).
     fn leave_range(&mut self, log_start: Offset, log_end: Offset, out: &mut Outbox<Effect>) {
         if self.log.end < log_start {
             self.tier.deleted_before = self.tier.deleted_before.max(log_start);
@@ -260,22 +269,24 @@ impl Replica {
         } else if (self.log.local_start..self.log.end).contains(&log_end) {
             self.cut(log_end, CutReason::BeyondLogEnd, out);
         } else {
-            // Nothing here is the leader's, so all of its records are missing.
+            // The local log shares no records with the leader's, so the follower must fetch the leader's entire
+            // log.
             self.start_over(log_start, CutReason::BeyondLogEnd, out);
         }
     }
 
-    /// Cuts log, epochs, producers and watermarks together.
+    /// Truncates the log at `to`, together with the epoch index, the producer state and the high watermark.
     pub(super) fn cut(&mut self, to: Offset, reason: CutReason, out: &mut Outbox<Effect>) {
-        assert!(self.is_settled(), "a log is cut only while nothing else is asked of it");
-        assert!(to >= self.log.local_start && to <= self.log.end, "a cut lies within the log");
+        assert!(self.is_settled(), "a log is truncated only while no append or truncation is in flight");
+        assert!(to >= self.log.local_start && to <= self.log.end, "the truncation offset lies within the log");
         self.epochs.truncate_end(to);
         if to == self.log.end {
-            return; // an election without a record was all there was to forget
+            return; // only an epoch without records had to be removed
         }
-        // A cut before a promotion brings back producers that were forgotten there.
+        // Truncating to before a promotion restores the copied producers that the promotion discarded.
         let undoes_promotion = self.producers.are_own() && !super::is_promoted(self.epochs.latest());
-        // A mirror copies old batches, whose producers expire at once. The cut may take one's marker, and open its transaction again.
+        // A mirror copies old batches, whose producers expire at once. The truncation may remove such a
+        // producer's marker and so reopen its transaction.
         let may_have_expired = self.settings.is_mirror;
         let rebuilds_producers =
             undoes_promotion || may_have_expired || self.producers.wrote_at_or_behind(to);
@@ -284,19 +295,21 @@ impl Replica {
         self.set_end(to);
     }
 
+    /// Discards the entire local log and continues with an empty log at `offset`.
     pub(super) fn start_over(&mut self, at: Offset, reason: CutReason, out: &mut Outbox<Effect>) {
-        assert!(self.is_settled(), "a log is cut only while nothing else is asked of it");
+        assert!(self.is_settled(), "a log is reset only while no append or truncation is in flight");
         out.push(Effect::StartOver { at, reason });
         self.log.is_cutting = true;
         (self.log.start, self.log.local_start, self.log.start_kept) = (at, at, at);
-        // A leader that was elected uncleanly may have less than what was deleted here.
+        // After an unclean election, the leader's log may start below the offset up to which this replica
+        // deleted.
         self.tier.deleted_before = self.tier.deleted_before.min(at);
         self.forget_border();
         self.epochs.clear();
         self.set_end(at);
-        // The empty log is on the device once it is there at all.
+        // The empty log is durable as soon as it exists.
         (self.log.flushed, self.log.flush_asked) = (at, at);
-        // KAFKA-9491: without this the high watermark would lie outside of the log.
+        // Move the high watermark too, or it would lie outside the log (KAFKA-9491).
         self.high_watermark = at;
         self.ending.commit(at);
         self.wake_all(out);
@@ -307,8 +320,8 @@ impl Replica {
         self.log.next = end;
         self.ending.truncate_end(end);
         self.log.flushed = self.log.flushed.min(end);
-        // A flush that was under way says nothing about a log that was cut meanwhile: what is left is asked for again
-        // once the cut is done, or nobody would ever hear that it is on the device.
+        // A flush that was in flight during the truncation does not count. Request it again for the remaining
+        // records once the truncation completes, or they would never be reported as flushed.
         self.log.flush_asked = self.log.flushed;
         if self.log.flush_asked == end {
             self.log.unflushed_since = None;
@@ -316,6 +329,8 @@ impl Replica {
         self.high_watermark = self.high_watermark.min(end);
     }
 
+    /// Completes a truncation or reset. `end` can be below the requested offset, because storage removes only
+    /// entire batches.
     pub(super) fn truncated(
         &mut self,
         now: Now,

@@ -1,17 +1,20 @@
-//! The in-sync replicas (ISR) of a partition, as its leader sees them: committed, proposed, and how far each follower
-//! is.
+//! The leader's view of a partition's in-sync replicas (ISR): the committed set, the proposed set, and each
+//! follower's progress.
 //!
-//! The controller owns the ISR, and the leader proposes changes (KIP-497). Until a proposal is answered, either ISR
-//! may be the valid one. So the high watermark waits for the replicas of both, which is the *maximal ISR*. There is
-//! one proposal at a time. The leader repeats it until an answer or a newer state of the partition settles it.
+//! The controller owns the ISR, and the leader proposes changes (KIP-497). Until the controller replies to a
+//! proposal, either ISR may be the valid one. The high watermark therefore waits for the union of both, the *maximal
+//! ISR*. Only one proposal is pending at a time. The leader resends it until a reply or a newer partition epoch
+//! resolves it.
 //!
-//! A proposal may reach the controller twice or late; one copy may be refused and another accepted. So a refusal
-//! settles nothing: a proposed replica counts until the partition has a newer state, at which the controller refuses
-//! all copies. If a proposal to add a replica is refused, the leader at once proposes the ISR without it. The
-//! controller accepts that even where nothing changes, and the partition gets its newer state.
+//! A proposal may reach the controller twice or late, so the controller may reject one copy and accept another.
+//! A rejection is therefore not final: a proposed replica stays in the maximal ISR until the partition epoch
+//! advances, after which the controller rejects all copies. If the controller rejects a proposal to add a
+//! replica, the leader immediately proposes the ISR without that replica. The controller accepts this even if
+//! the ISR is unchanged, and advances the partition epoch.
 //!
-//! The controller may also elect *eligible* replicas outside of the ISR, so nothing is committed while there are any. The leader
-//! takes the controller's word for that: its own `min.insync.replicas` may be older, or come from another file.
+//! The controller may also elect *eligible* leader replicas (ELR) outside the ISR, so the leader commits
+//! nothing while any exist. The leader relies on the controller's list for this, because its own
+//! `min.insync.replicas` may be outdated or come from a different configuration file.
 
 use super::exchange::{IsrMember, IsrRefusal, Leadership};
 use crate::guard;
@@ -21,37 +24,43 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 use std::time::Duration;
 
-/// When a proposal without an answer is sent again.
+/// How long the leader waits for the controller's reply before it resends an ISR proposal.
 const PROPOSAL_RETRY: Duration = Duration::from_millis(1000);
 
-/// The first pause after a refusal because a member was not eligible: a broker that has just started is let in in a
-/// moment. Whoever was to join waits twice as long after each further one, up to eight times as long.
+/// The initial backoff after the controller rejects an ISR proposal because a member is ineligible. It is short
+/// because a broker that has just started soon becomes eligible. A joining follower's backoff doubles with each
+/// further rejection, up to eight times this value.
 const INELIGIBLE_PAUSE: Duration = Duration::from_millis(200);
 const INELIGIBLE_DOUBLINGS_MAX: u32 = 3;
 
-/// How far a follower is, by its fetches of this leader epoch.
+/// The leader's record of one follower's replication progress, from its fetches in the current leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// The life of the broker that fetched. Read together with the rest: a life's progress is no other's (KAFKA-15221).
+    /// The broker epoch of the incarnation that fetched. The other fields are valid only for this incarnation
+    /// (KAFKA-15221).
     pub(super) broker_epoch: BrokerEpoch,
-    /// Where its log ends.
+    /// The follower's log end offset, or its flushed end with `highwater.acks.durable`.
     pub(super) end: Offset,
-    /// Where its log starts.
+    /// The follower's log start offset.
     pub(super) log_start: Offset,
-    /// When it last had everything that the leader then had.
+    /// The last time at which the follower had all of the leader's records.
     caught_up_at: Instant,
-    /// When it last fetched, and where the leader's log ended then: one fetch behind is caught up as of that fetch.
+    /// The time of the follower's last fetch. If a later fetch reaches `leader_end_at_fetch`, the follower
+    /// counts as caught up as of this time.
     fetched_at: Instant,
     leader_end_then: Offset,
-    /// From when on it may be proposed: at once after a fetch, after a pause if it has left the ISR, as its next fetch
-    /// may have come before that was heard and an idle follower has nothing more to tell; and after a pause whatever it
-    /// fetches if it was refused.
+    /// The earliest time at which the leader may propose this follower for the ISR.
+    ///
+    /// - Normally this is the time of its last fetch.
+    /// - After the follower leaves the ISR, it is the end of a pause. The follower's next fetch may have
+    ///   arrived before the leader learned of the removal, and an idle follower reports no further position.
+    /// - After a rejected proposal, it is the end of the backoff, which further fetches do not shorten.
     candidate_from: Instant,
-    /// How often this life of it was refused since it was last in the ISR.
+    /// How often the controller has rejected this incarnation of the follower since it was last in the ISR.
     refusals: u32,
 }
 
-/// What a follower told with a fetch that was found good.
+/// The broker epoch and log offsets that a follower reported in a validated fetch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fetched {
     pub(super) broker_epoch: BrokerEpoch,
@@ -59,7 +68,7 @@ pub(super) struct Fetched {
     pub(super) log_start: Offset,
 }
 
-/// A proposal that is not settled.
+/// An ISR proposal that was sent to the controller and is not resolved yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Proposal {
     isr: Vec<IsrMember>,
@@ -67,7 +76,8 @@ struct Proposal {
 }
 
 impl Proposal {
-    /// Whether this is what was asked of the controller, where every member has a life.
+    /// Whether `sent`, the ISR in a request to the controller, is this proposal. The request has a broker epoch
+    /// for every member, so a proposed member without one matches any epoch.
     fn asked(&self, asked: &[IsrMember]) -> bool {
         let is_meant = |(meant, asked): (&IsrMember, &IsrMember)| {
             meant.broker == asked.broker
@@ -77,31 +87,34 @@ impl Proposal {
     }
 }
 
-/// See the [module](self).
+/// The leader's record of a partition's committed ISR, pending ISR proposal and follower progress; see the
+/// [module](self).
 #[derive(Debug)]
 pub(super) struct Isr {
     broker: BrokerId,
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) replicas: Vec<BrokerId>,
-    /// Committed.
+    /// The ISR that the controller has committed.
     pub(super) members: Vec<BrokerId>,
-    /// Whom the controller may elect although they are no members.
+    /// The eligible leader replicas (ELR): replicas outside the ISR that the controller may still elect.
     pub(super) eligible: Vec<BrokerId>,
-    /// Whether the metadata have said so. The answer to a proposal does not tell, so whoever left by it counts until they do.
+    /// Whether `eligible` comes from the metadata. The reply to a proposal does not contain the ELR, so
+    /// replicas that the proposal removed from the ISR count as eligible until the metadata update arrives.
     pub(super) is_eligible_confirmed: bool,
-    /// The newest proposal, until it is refused.
+    /// The latest ISR proposal, until it is resolved or rejected as ineligible.
     proposal: Option<Proposal>,
-    /// Committed, and everybody who was proposed at this registration.
+    /// The maximal ISR: the committed members plus every replica proposed in the current partition epoch.
     maximal: Vec<BrokerId>,
     pub(super) followers: SortedMap<BrokerId, Progress>,
-    /// Whom the controller would not let in (KIP-841): they may have caught up, and go on fetching until they are gone.
+    /// The replicas whose brokers are fenced or shutting down. They may be caught up and still fetching, but
+    /// the controller would not admit them to the ISR (KIP-841).
     pub(super) inactive: Vec<BrokerId>,
     led_since: Instant,
-    /// Nothing is proposed before.
+    /// The end of a backoff during which the leader makes no new ISR proposal.
     resume_at: Option<Instant>,
 }
 
-/// A proposal to be sent.
+/// An ISR proposal for the leader to send to the controller now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ToPropose {
     pub(super) partition_epoch: PartitionEpoch,
@@ -127,7 +140,8 @@ impl Isr {
         }
     }
 
-    /// Takes a newer registration of the same leadership: it settles whatever was proposed.
+    /// Applies metadata with a newer partition epoch and the same leader epoch. This resolves any pending
+    /// proposal.
     pub(super) fn settle(&mut self, now: Instant, leadership: Leadership) {
         let Leadership { partition_epoch, replicas, isr, elr, .. } = leadership;
         self.partition_epoch = partition_epoch;
@@ -138,20 +152,21 @@ impl Isr {
         self.take_members(now, isr);
     }
 
-    /// Whether this is the registration that an accepted proposal has made, told by the metadata now.
+    /// Whether `leadership` has the partition epoch that the tracker already holds. This is the case when the
+    /// metadata deliver a state that the reply to an accepted proposal delivered first.
     pub(super) fn knows(&self, leadership: &Leadership) -> bool {
         self.partition_epoch == leadership.partition_epoch
     }
 
-    /// Takes over what the answer to a proposal does not tell: who is eligible, and that a reassignment ends with the ISR
-    /// that completes it.
+    /// Applies the parts of the metadata that the reply to a proposal lacks: the eligible leader replicas, and
+    /// the replica list, which changes when the new ISR completes a reassignment.
     pub(super) fn take_rest(&mut self, leadership: Leadership) {
         let Leadership { replicas, elr, .. } = leadership;
         self.eligible = elr;
         self.is_eligible_confirmed = true;
         let is_replica = |broker: &BrokerId| replicas.contains(broker);
         self.followers.retain(|broker, _| is_replica(broker));
-        // Nobody who is no replica is ever let in.
+        // The controller never admits a broker that is not a replica.
         self.maximal.retain(is_replica);
         self.proposal.take_if(|proposal| !proposal.isr.iter().all(|member| is_replica(&member.broker)));
         self.replicas = replicas;
@@ -171,12 +186,12 @@ impl Isr {
         self.maximal = self.members.clone();
     }
 
-    /// The replicas whose ends bound the high watermark.
+    /// Returns the maximal ISR: the replicas whose log end offsets bound the high watermark.
     pub(super) fn maximal(&self) -> &[BrokerId] {
         planted!(HighWatermarkMaximalIsr, &self.members, &self.maximal)
     }
 
-    /// Notes a follower's progress, if it is of the broker's newest life.
+    /// Records a follower's progress, unless the fetch comes from an older incarnation of its broker.
     pub(super) fn fetched(&mut self, now: Instant, broker: BrokerId, fetched: Fetched, leader_end: Offset) {
         let Fetched { broker_epoch, end, log_start } = fetched;
         let known = self.followers.get(&broker).copied();
@@ -206,7 +221,8 @@ impl Isr {
         self.followers.insert(broker, progress);
     }
 
-    /// The leader's log grew beyond `before`: whoever had everything until now begins to lag.
+    /// Records that the leader's log has grown beyond `previous_end`. Followers that were caught up start to
+    /// lag now.
     pub(super) fn log_grew(&mut self, now: Instant, before: Offset) {
         for progress in self.followers.values_mut() {
             if progress.end >= before {
@@ -215,12 +231,13 @@ impl Isr {
         }
     }
 
-    /// What is to be proposed now, or proposed again.
+    /// Returns the ISR proposal to send or resend now, if any.
     ///
-    /// A follower joins once it has reached the high watermark *and* the start of this epoch: until then it is not
-    /// proven to hold all that an earlier leader committed (PR-04). That the high watermark itself is known is no
-    /// condition: below `min.insync.replicas` it would never be. Nor does it bring back what was deleted. A follower
-    /// leaves once it has lagged for `replica.lag.time.max.ms`.
+    /// A follower joins once it has reached both the high watermark *and* the start of this leader epoch. Until
+    /// then it may lack records that an earlier leader committed (PR-04). The high watermark need not be known
+    /// yet, because below `min.insync.replicas` it would never become known. The follower must also have
+    /// applied all acknowledged deletions, so that it cannot restore deleted records. A follower leaves once it
+    /// has lagged for `replica.lag.time.max.ms`.
     pub(super) fn propose(
         &mut self,
         now: Instant,
@@ -256,7 +273,8 @@ impl Isr {
         Some(ToPropose { partition_epoch, isr })
     }
 
-    /// Whether somebody may be in the ISR by a copy of a proposal that was refused.
+    /// Whether the maximal ISR has members beyond the committed ISR. The controller may still add them by
+    /// accepting a duplicate of a rejected proposal.
     fn has_unsettled(&self) -> bool {
         self.maximal.len() > self.members.len()
     }
@@ -270,12 +288,12 @@ impl Isr {
         self.candidates(leader).filter(is_due).map(|(broker, _)| broker)
     }
 
-    /// Whether another member could lead in this broker's place, as far as is committed.
+    /// Whether the committed ISR has another active member that could take over as leader.
     pub(super) fn has_successor(&self) -> bool {
         self.members.iter().any(|member| *member != self.broker && !self.inactive.contains(member))
     }
 
-    /// Who is active, outside of the ISR, and could be inside.
+    /// Returns the active followers outside the ISR that have caught up far enough to join it.
     fn candidates<'a>(
         &'a self,
         leader: &'a LeaderEnds,
@@ -294,7 +312,8 @@ impl Isr {
         self.lag_deadline(member, leader_end, lag_max).is_some_and(|at| now >= at)
     }
 
-    /// When a member that lacks something has lagged for too long.
+    /// Returns the time at which a lagging ISR member exceeds `lag_max`, or `None` for the leader and for a
+    /// member that is caught up.
     fn lag_deadline(&self, member: BrokerId, leader_end: Offset, lag_max: Duration) -> Option<Instant> {
         if member == self.broker {
             return None;
@@ -302,12 +321,13 @@ impl Isr {
         match self.followers.get(&member) {
             Some(progress) if progress.end >= leader_end => None,
             Some(progress) => Some(progress.caught_up_at + lag_max),
-            // Nothing was heard of it in this epoch: the lag counts from the epoch's begin.
+            // The member has not fetched in this epoch, so its lag counts from the start of the epoch.
             None => Some(self.led_since + lag_max),
         }
     }
 
-    /// When something is to be proposed, or proposed again, if nothing is heard until then.
+    /// Returns the time at which the next ISR proposal or resend is due, assuming that no fetch or reply
+    /// arrives first.
     pub(super) fn next_timeout(&self, leader: &LeaderEnds, lag_max: Duration) -> Option<Instant> {
         if let Some(proposal) = &self.proposal {
             return Some(proposal.retry_at);
@@ -326,9 +346,10 @@ impl Isr {
         }
     }
 
-    /// Takes the controller's answer to a proposal made at `proposed_at`; whether the ISR may have changed by it.
+    /// Handles the controller's reply to an ISR proposal made in partition epoch `proposed_at`. Returns whether
+    /// the ISR may have changed.
     ///
-    /// Only the newest proposal can be refused: a late answer must not settle a newer one (PR-14).
+    /// A rejection applies only to the latest proposal: a late reply must not resolve a newer one (PR-14).
     pub(super) fn answered(
         &mut self,
         now: Instant,
@@ -361,7 +382,7 @@ impl Isr {
     fn refused(&mut self, now: Instant, refusal: IsrRefusal, lag_max: Duration) -> bool {
         let Some(proposal) = &mut self.proposal else { return false };
         match refusal {
-            // A newer registration is on its way here; it may be the proposed one.
+            // Newer partition metadata are on the way, and may contain the proposed ISR.
             IsrRefusal::Stale => {
                 proposal.retry_at = now + lag_max;
                 false
@@ -383,7 +404,7 @@ impl Isr {
                         progress.refusals += 1;
                     }
                 }
-                // Another copy of the refused may be carried out yet.
+                // The controller may still accept a duplicate of the rejected proposal.
                 self.maximal =
                     planted!(IsrRefusedCounts, self.members.clone(), std::mem::take(&mut self.maximal));
                 self.resume_at = (!has_joining).then(|| now + INELIGIBLE_PAUSE);
@@ -410,22 +431,22 @@ impl Isr {
         }
         assert!(
             self.followers.keys().all(|broker| self.replicas.contains(broker) && *broker != self.broker),
-            "progress is of other replicas only"
+            "progress is tracked only for the other replicas"
         );
     }
 }
 
-/// A leader's offsets that a follower is measured by.
+/// The leader's offsets against which a follower's progress is compared to decide its ISR membership.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeaderEnds {
     pub(super) end: Offset,
     pub(super) high_watermark: Offset,
     pub(super) epoch_start: Offset,
-    /// No record before it is ever to be seen again.
+    /// The offset below which records are permanently deleted and must never become visible again.
     pub(super) deleted_before: Offset,
 }
 
-/// Whether a follower's fetch is of the epoch that the leader is in.
+/// Whether the leader epoch in a follower's fetch equals the leader's current epoch.
 pub(super) fn is_of_epoch(named: LeaderEpoch, leader_epoch: LeaderEpoch) -> bool {
     guard!(FollowerFetchEpoch, named == leader_epoch)
 }
@@ -456,9 +477,9 @@ mod tests {
         isr.inactive = vec![BrokerId(2)];
         isr.fetched(now, BrokerId(2), fetched, Offset(5));
         assert_eq!(isr.propose(now, &ends, lag_max), None);
-        assert_eq!(isr.next_timeout(&ends, lag_max), None, "nothing is waited for");
+        assert_eq!(isr.next_timeout(&ends, lag_max), None, "no timeout is scheduled");
         isr.inactive = Vec::new();
-        let proposed = isr.propose(now, &ends, lag_max).expect("it has caught up");
+        let proposed = isr.propose(now, &ends, lag_max).expect("the follower has caught up");
         let brokers: Vec<_> = proposed.isr.iter().map(|member| member.broker).collect();
         assert_eq!(brokers, [BrokerId(1), BrokerId(2)]);
     }

@@ -1,5 +1,5 @@
-//! The part of a replica that only a leader has: its followers' progress, the high watermark, and the requests that
-//! wait.
+//! The leader's part of a replica: it tracks follower progress, advances the high watermark, and completes
+//! pending produce and DeleteRecords requests.
 
 use super::exchange::{IsrAccepted, IsrMember, IsrRefusal};
 use super::isr::{Fetched, Isr, LeaderEnds, ToPropose};
@@ -12,16 +12,20 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 use std::collections::VecDeque;
 
-/// Whether the high watermark can be relied on in this epoch.
+/// Whether a leader's high watermark is exact in the current leader epoch. It changes from `Unknown` to `Known`
+/// when the high watermark reaches the epoch's start offset. Only the truncation or reset of a mirror's log can
+/// change it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HighWatermark {
-    /// It has not reached the start of this leader's epoch: what is committed may be more than is known.
+    /// The high watermark is below the start of this leader's epoch, so more records may be committed than it
+    /// indicates.
     Unknown,
-    /// It has. From here on it is exact, and never goes back in this epoch.
+    /// The high watermark has reached the start of this leader's epoch. It is now exact and does not decrease
+    /// in this epoch.
     Known,
 }
 
-/// A produce that the log has not reported yet.
+/// A produce request whose append the log has not confirmed yet.
 #[derive(Debug)]
 struct InFlight {
     token: Token,
@@ -30,24 +34,25 @@ struct InFlight {
     answer: Produced,
 }
 
-/// The state of a leader.
+/// The state of a replica in the leader role.
 #[derive(Debug)]
 pub struct LeaderState {
-    /// The epoch of this leadership.
+    /// The leader epoch in which this replica leads.
     pub leader_epoch: LeaderEpoch,
-    /// The offset at which this epoch began.
+    /// The start offset of this leader epoch.
     pub epoch_start: Offset,
     /// Whether the high watermark is exact yet.
     pub high_watermark: HighWatermark,
     pub(super) isr: Isr,
     broker: BrokerId,
     in_flight: VecDeque<InFlight>,
-    /// acks=all, by the offset that the high watermark must reach.
+    /// The `acks=all` produce requests that wait for replication, keyed by the offset that the high watermark
+    /// must reach.
     uncommitted: SortedMap<(Offset, Token), Produced>,
-    /// Deletions, by the log start that every replica in sync must reach.
+    /// The pending DeleteRecords requests, keyed by the log start offset that every in-sync replica must reach.
     deletions: SortedMap<(Offset, Token), ()>,
-    /// Everything before it was deleted by requests that were answered, here or, as far as a log start tells, by the
-    /// leaders before.
+    /// The offset below which acknowledged requests have deleted all records. It starts at the log start
+    /// offset, which reflects the deletions of earlier leaders.
     deleted_before: Offset,
 }
 
@@ -74,38 +79,40 @@ impl LeaderState {
         }
     }
 
-    /// The newest registration.
+    /// Returns the latest partition epoch known to this leader.
     pub const fn partition_epoch(&self) -> PartitionEpoch {
         self.isr.partition_epoch
     }
 
-    /// All replicas.
+    /// Returns the brokers of all replicas of the partition.
     pub fn replicas(&self) -> &[BrokerId] {
         &self.isr.replicas
     }
 
-    /// Those that the controller knows to be in sync.
+    /// Returns the ISR that the controller has committed.
     pub fn isr(&self) -> &[BrokerId] {
         &self.isr.members
     }
 
-    /// Those that may be: committed or proposed (KIP-497).
+    /// Returns the maximal ISR: all replicas that are committed or proposed members of the ISR (KIP-497).
     pub fn maximal_isr(&self) -> &[BrokerId] {
         self.isr.maximal()
     }
 
-    /// How far the followers are that have fetched in this epoch: the end that each vouches for.
+    /// Returns each follower that has fetched in this leader epoch, with the log end offset that it has
+    /// acknowledged.
     pub fn follower_ends(&self) -> impl Iterator<Item = (BrokerId, Offset)> + '_ {
         self.isr.followers.iter().map(|(broker, progress)| (*broker, progress.end))
     }
 
-    /// Whom this leader has not heard of in its epoch.
+    /// Returns the followers that have not fetched in this leader epoch.
     pub fn unheard(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let is_unheard = |id: &BrokerId| *id != self.broker && !self.isr.followers.contains_key(id);
         self.replicas().iter().copied().filter(is_unheard)
     }
 
-    /// The least of the high watermark and the ends of all followers that may be in sync. `None` until all of that is known.
+    /// Returns the minimum of the high watermark and the log end offsets of all followers in the maximal ISR.
+    /// Returns `None` until all these followers have fetched and the high watermark is known.
     pub(super) fn least_end(&self, high_watermark: Offset) -> Option<Offset> {
         let mut least = high_watermark;
         for member in self.isr.maximal().iter().filter(|member| **member != self.broker) {
@@ -114,7 +121,8 @@ impl LeaderState {
         (self.high_watermark == HighWatermark::Known).then_some(least)
     }
 
-    /// The log of a mirror was cut or emptied, and ends at `end` now. No follower counts for more than it shares with it.
+    /// Restarts the leader epoch at `end` after a mirror's log was truncated or reset. Caps each follower's
+    /// progress at the high watermark, because the follower may share no more than that with the new log.
     pub(super) fn restart_at(&mut self, end: Offset, high_watermark: Offset) {
         self.epoch_start = end;
         self.deleted_before = self.deleted_before.min(end);
@@ -125,19 +133,20 @@ impl LeaderState {
         }
     }
 
-    /// Whether enough replicas are in sync, by the settings here and by those of the controller.
+    /// Whether the ISR satisfies `min.insync.replicas`, according to both the local setting and the controller.
     pub(super) fn has_min_isr(&self, settings: &Settings) -> bool {
         let is_enough_here = self.isr().len() >= settings.min_isr.min(self.replicas().len());
         let is_too_few_there = self.isr.is_eligible_confirmed && !self.isr.eligible.is_empty();
         is_enough_here && !is_too_few_there
     }
 
-    /// Whether it is sure that only a member of the ISR can be elected, so that what all members have is committed.
+    /// Whether the high watermark may advance: the ISR is large enough and the controller can elect only ISR
+    /// members, so a record that all members have is committed.
     pub fn may_commit(&self, settings: &Settings) -> bool {
         self.has_min_isr(settings) && self.isr.eligible.is_empty()
     }
 
-    /// Whether the controller may elect this replica, as far as the leader knows.
+    /// Whether the controller may elect the replica on `broker`, as far as the leader knows.
     pub(super) fn may_be_elected(&self, broker: BrokerId) -> bool {
         self.isr.maximal().contains(&broker) || self.isr.eligible.contains(&broker)
     }
@@ -181,7 +190,8 @@ impl LeaderState {
         LeaderEnds { end, high_watermark, epoch_start, deleted_before }
     }
 
-    /// When [`Self::propose_isr`] has something to do, if nothing is heard until then.
+    /// Returns the time at which [`Self::propose_isr`] is next due, assuming that no fetch or reply arrives
+    /// first.
     pub(super) fn isr_deadline(
         &self,
         end: Offset,
@@ -192,7 +202,8 @@ impl LeaderState {
         self.isr.next_timeout(&ends, settings.lag_max)
     }
 
-    /// The high watermark that follows from the present ends: the minimum over the maximal ISR, never back.
+    /// Computes the new high watermark: the minimum log end offset over the maximal ISR, but never less than
+    /// `before`.
     pub(super) fn advance(&mut self, before: Offset, own_end: Offset, settings: &Settings) -> Offset {
         if !guard!(HighWatermarkMinIsr, self.may_commit(settings)) {
             return before;
@@ -215,12 +226,13 @@ impl LeaderState {
         if answer.is_duplicate && acks == Acks::All {
             self.uncommitted.insert((end, token), answer);
         } else {
-            // a duplicate queues behind what is in flight, so answers keep the order of the requests
+            // A duplicate queues after the in-flight requests, so that replies keep the order of the requests.
             self.in_flight.push_back(InFlight { token, end, acks, answer });
         }
     }
 
-    /// Answers what the log's end and the high watermark have reached.
+    /// Replies to each produce request whose records the log end, or for `acks=all` the high watermark, has
+    /// reached.
     pub(super) fn answer_appended(
         &mut self,
         log_end: Offset,
@@ -230,7 +242,7 @@ impl LeaderState {
     ) {
         while self.in_flight.front().is_some_and(|first| first.end <= log_end) {
             let InFlight { token, end, acks, answer } =
-                self.in_flight.pop_front().expect("front was looked at");
+                self.in_flight.pop_front().expect("the queue is not empty");
             if acks == Acks::All && end > high_watermark {
                 self.uncommitted.insert((end, token), answer);
             } else {
@@ -261,10 +273,11 @@ impl LeaderState {
         self.deletions.insert((before, token), ());
     }
 
-    /// Answers the deletions that every replica in sync has carried out, with the smallest log start of them all.
+    /// Replies to the DeleteRecords requests that every in-sync replica has applied. The reply carries the low
+    /// watermark, the smallest log start offset of these replicas.
     ///
-    /// A replica outside of the ISR is not waited for: it may be dead. It follows before it is let in again, and while
-    /// enough are in sync nobody outside is elected.
+    /// The leader does not wait for replicas outside the ISR, which may be offline. Such a replica must apply
+    /// the deletion before it rejoins, and the controller does not elect it while the ISR is large enough.
     pub(super) fn answer_deletions(
         &mut self,
         log_start: Offset,
@@ -286,7 +299,7 @@ impl LeaderState {
         }
     }
 
-    /// Answers everyone with an error.
+    /// Fails all pending produce and DeleteRecords requests with `code`.
     pub(super) fn refuse_all(&mut self, code: ErrorCode, out: &mut Outbox<Effect>) {
         let in_flight = self.in_flight.drain(..).map(|waiting| waiting.token);
         let uncommitted = std::mem::take(&mut self.uncommitted).into_keys().map(|(_, token)| token);
@@ -308,12 +321,12 @@ impl LeaderState {
         self.isr.assert_invariants();
         assert!(
             self.in_flight.iter().all(|waiting| waiting.end <= next),
-            "no one waits for what was not asked"
+            "no produce request waits beyond the requested appends"
         );
-        assert!(self.uncommitted.keys().all(|(at, _)| *at > high_watermark), "the committed are answered");
+        assert!(self.uncommitted.keys().all(|(at, _)| *at > high_watermark), "the committed produce requests have received a reply");
         if self.high_watermark == HighWatermark::Known {
             assert!(high_watermark >= self.epoch_start, "a known high watermark has reached its epoch");
         }
-        assert!(self.epoch_start <= next && end <= next, "an epoch begins within the log");
+        assert!(self.epoch_start <= next && end <= next, "an epoch starts within the log");
     }
 }

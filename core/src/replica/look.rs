@@ -1,38 +1,41 @@
-//! What a session finds when it looks over the partitions that one follower follows, and what follows from that.
+//! The types with which a leader scans the partitions of one follower's fetch session and decides whether to
+//! reply.
 
 use super::message::{FetchPosition, PartitionAnswer};
 use crate::fetch::Slot;
 use crate::ids::TopicPartition;
 
-/// A partition worth reading for a follower.
+/// A partition of a follower's fetch session that may have new data, and that the leader must therefore read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dirty {
-    /// Its place in the session.
+    /// The partition's slot in the session's fetch set.
     pub slot: Slot,
     pub partition: TopicPartition,
-    /// Where the follower stands.
+    /// The follower's fetch position in the partition.
     pub position: FetchPosition,
-    /// The partition has not taken this position yet: it is to hear `Input::FollowerFetched` before it is read.
+    /// Whether the leader replica has yet to record this position. If so, it must receive
+    /// `Input::FollowerFetched` before the read.
     pub is_new: bool,
 }
 
-/// What a partition has to tell the follower.
+/// The result of reading one partition for a follower: batches, new offsets or an error.
 #[derive(Clone, Copy, Debug)]
 pub struct Told<T> {
-    /// Its place in the session.
+    /// The partition's slot in the session's fetch set.
     pub slot: Slot,
     pub answer: PartitionAnswer,
-    /// There are batches, for which this look had no room.
+    /// Whether the partition has batches that did not fit into the byte limit of this scan.
     pub is_cut: bool,
-    /// What the shell needs to send the answer's batches.
+    /// The handle with which the shell loads and sends the reply's batches.
     pub with: T,
 }
 
-/// What was found so far; see [`ReplicaSession::found`](super::ReplicaSession::found).
+/// The updates collected during one scan of a fetch session's dirty partitions; see
+/// [`ReplicaSession::record_update`](super::ReplicaSession::record_update).
 #[derive(Debug)]
 pub struct Look<T> {
     pub(super) told: Vec<Told<T>>,
-    /// There are batches or errors: the follower is to have them now.
+    /// Whether the scan found batches or errors, which the follower must receive without delay.
     pub(super) is_urgent: bool,
     pub(super) has_offsets: bool,
 }
@@ -43,14 +46,14 @@ impl<T> Default for Look<T> {
     }
 }
 
-/// What follows from a look.
+/// The next action for a follower's pending fetch after a scan of the session's dirty partitions.
 #[derive(Debug)]
 pub(crate) enum Weighed<T> {
-    /// The fetch goes on waiting.
+    /// Leave the fetch pending.
     Wait,
-    /// The follower is to have a reply, and earlier looks found something for it, too: look over the dirty partitions once
-    /// more, then reply.
+    /// A reply is due, but earlier scans also found updates. Scan the dirty partitions once more to collect
+    /// them, then reply.
     LookAgain,
-    /// Reply with this.
+    /// Reply to the fetch with these updates.
     Reply(Vec<Told<T>>),
 }

@@ -1,12 +1,15 @@
-//! The messages between a follower and a leader: fetches that name only what changed, and replies that carry batches.
+//! The replication messages between a follower and a leader: incremental fetches, and replies that carry
+//! batches.
 //!
-//! A follower has one session with each of its leaders, much as a consumer has one with a broker (KIP-227). Its first
-//! fetch names every partition. Later ones name only partitions whose position moved, that are new, or that the
-//! follower gives up. One fetch waits at the leader; a newer one replaces it, and the old one gets an empty reply.
-//! Each answer repeats the epochs and the offset that it is for, so that a late one is recognised. Batches travel
-//! beside the message, exactly as the leader's log has them.
+//! A follower has one fetch session with each of its leaders, much as a consumer has with a broker (KIP-227).
+//! The first fetch lists every partition. Later fetches list only partitions that were added or removed, or
+//! whose position changed. At most one fetch is pending at the leader: a newer fetch replaces it, and the old
+//! one receives an empty reply. Each partition's reply echoes the epochs and offset of the fetch, so that the
+//! follower can detect a late reply. Batches travel in the frame's payload, exactly as they are stored in the
+//! leader's log.
 //!
-//! The bytes are postcard in the version of the frame. Structs and enums only grow at their end.
+//! Messages are encoded with postcard, in the version that the frame states. Add struct fields and enum
+//! variants only at the end.
 
 use super::EpochEnd;
 use crate::error_code::ErrorCode;
@@ -17,91 +20,95 @@ use serde::{Deserialize, Serialize};
 /// The version of these messages that this build writes, and the newest that it reads.
 pub const REPLICATION_VERSION: u8 = 0;
 
-/// How many partitions one fetch may name; the rest is named by the next.
+/// The maximum number of partitions in one fetch. The follower lists any others in its next fetch.
 pub(crate) const FETCH_PARTITIONS_MAX: usize = 20_000;
 
-/// Where a follower stands in one partition.
+/// A follower's position in one partition, which it sends to the leader in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchPosition {
-    /// The epoch of the leader it follows.
+    /// The follower's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Its log end: what it wants to have next.
+    /// The offset to fetch from, which is the follower's log end offset.
     pub offset: Offset,
-    /// The end of what it vouches for: the log end, or with `highwater.acks.durable` the flushed end.
+    /// The offset up to which the follower acknowledges records: its log end, or its flushed end with
+    /// `highwater.acks.durable`.
     pub safe_end: Offset,
-    /// The epoch of its last batch; [`LeaderEpoch::NONE`] of an empty log.
+    /// The leader epoch of the follower's last batch, or [`LeaderEpoch::NONE`] if its log is empty.
     pub last_epoch: LeaderEpoch,
     pub log_start: Offset,
 }
 
-/// A partition in a fetch.
+/// One partition's entry in a follower's fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionFetch {
     pub partition: TopicPartition,
-    /// From where.
+    /// The follower's position in the partition.
     pub position: FetchPosition,
 }
 
-/// A follower asks a leader for everything new.
+/// A follower's incremental fetch request to a leader, for new data in all partitions of the session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaFetch {
-    /// The follower's registration.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The session; rises within a registration.
+    /// The session id, which increases with each new session within a broker epoch.
     pub session: u64,
-    /// The fetch's number in its session; 0 opens it.
+    /// The sequence number of this fetch within its session. Sequence 0 opens the session.
     pub sequence: u64,
-    /// What was added, or whose position moved.
+    /// The partitions that the follower adds to the session, or whose position has changed.
     pub changed: Vec<PartitionFetch>,
-    /// What is not wanted any more.
+    /// The partitions that the follower removes from the session.
     pub forgotten: Vec<TopicPartition>,
 }
 
-/// The leader's reply: partitions with news only.
+/// The leader's reply to a [`ReplicaFetch`]. It contains only partitions that have an update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaFetchReply {
-    /// The leader's registration.
+    /// The leader's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The fetch's session.
+    /// The session id of the fetch that this reply belongs to.
     pub session: u64,
-    /// The fetch's number.
+    /// The sequence number of the fetch that this reply belongs to.
     pub sequence: u64,
-    /// What there is, or that the session is not known.
+    /// The per-partition replies, or the error that the session is unknown.
     pub body: ReplicaFetchBody,
 }
 
-/// What a reply says.
+/// The content of a leader's reply to a follower's fetch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaFetchBody {
-    /// News, maybe none.
+    /// The replies of the partitions that have an update. The list may be empty.
     Answers(Vec<PartitionAnswer>),
-    /// The leader does not know the session, or not at this sequence: open another.
+    /// The leader does not know the session or expected another sequence number. The follower must open a new
+    /// session.
     UnknownSession,
 }
 
-/// What a leader says of one partition.
+/// The leader's reply for one partition of a follower's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionAnswer {
     pub partition: TopicPartition,
-    /// The epoch that the fetch named.
+    /// The leader epoch that the follower sent in its fetch.
     pub leader_epoch: LeaderEpoch,
-    /// The offset that the fetch named.
+    /// The fetch offset that the follower sent.
     pub offset: Offset,
-    /// The epoch of the last batch that the fetch named: a log that was cut and has grown to the same offset again is
-    /// at another position.
+    /// The epoch of the follower's last batch, echoed from the fetch. It identifies the position even if the
+    /// follower's log was truncated and has since grown back to the same offset.
     pub last_epoch: LeaderEpoch,
-    /// The answer.
+    /// The result of the fetch for this partition.
     pub outcome: FetchOutcome,
 }
 
 impl PartitionAnswer {
-    /// Whether the leader may send this answer's batches from their file, without a copy.
+    /// Whether the leader may send this reply's batches directly from the segment file (zero-copy).
     ///
-    /// A socket refers to the file's pages until the follower has them, and a cut of the log can change those pages even then. So
-    /// the follower must hold a batch of this leader's epoch already. It then accepts batches of that epoch alone, and nobody writes
-    /// other ones: whatever it gets instead fails its checks.
+    /// The socket references the file's pages until the follower has received them, and a log truncation can
+    /// change those pages in the meantime. The follower must therefore already hold a batch of this leader's
+    /// epoch. It then accepts only batches of that epoch, and no other broker writes such batches, so any
+    /// changed data fail its validation.
     ///
-    /// A follower behind the high watermark may need batches that have left memory, for which the link's task must not wait.
+    /// A follower below the high watermark may need batches that are no longer in memory, and the link's task
+    /// must not block on the disk.
     pub fn may_be_sent_from_file(&self) -> bool {
         let FetchOutcome::Data { high_watermark, .. } = self.outcome else { return false };
         self.offset >= high_watermark
@@ -109,41 +116,45 @@ impl PartitionAnswer {
     }
 }
 
-/// The answer to a partition's fetch.
+/// The result of a follower's fetch for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FetchOutcome {
-    /// The follower's log is a prefix of the leader's; here is what follows.
+    /// The follower's log is a prefix of the leader's. The reply carries the following batches, if any.
     Data {
         /// The leader's high watermark.
         high_watermark: Offset,
         /// The leader's log start.
         log_start: Offset,
-        /// How many bytes of batches; those of the next payload part, if not 0.
+        /// The size of the batches in bytes. If it is not 0, the batches are the next part of the frame's
+        /// payload.
         bytes: u32,
     },
-    /// The logs part ways: the largest epoch not above the follower's last, and where the leader's copy of it ends.
+    /// The logs diverge. Holds the leader's largest epoch that does not exceed the follower's last epoch, and
+    /// that epoch's end offset in the leader's log.
     Diverging(EpochEnd),
-    /// The position lies outside the leader's log, whose ends were these when it was decided (PR-10).
+    /// The fetch offset is outside the leader's log. The fields give the log's range at the time of the check
+    /// (PR-10).
     OutOfRange {
         /// The leader's log start.
         log_start: Offset,
         /// The leader's log end.
         log_end: Offset,
     },
-    /// Refused, with Kafka's error code.
+    /// The leader rejected the fetch with this Kafka error code.
     Refused(i16),
-    /// The position has left the leader's disk for the object store, at whose end the follower is to begin. Only partitions
-    /// with a pointer get this answer, so every node knows it.
+    /// The fetch offset is no longer on the leader's disk, only in the object store. The follower must restart
+    /// its log at the end of the store. Only partitions with a manifest pointer receive this outcome, so every
+    /// node can decode it.
     InStore,
 }
 
 impl FetchOutcome {
-    /// A refusal.
+    /// Creates the outcome that rejects a partition's fetch with `code`.
     pub const fn refused(code: ErrorCode) -> Self {
         Self::Refused(code.code())
     }
 
-    /// The payload part that belongs to the answer has so many bytes; 0 means there is none.
+    /// Returns the size in bytes of the payload part that belongs to this outcome, or 0 if there is none.
     pub const fn payload_bytes(&self) -> usize {
         match self {
             Self::Data { bytes, .. } => *bytes as usize,
@@ -152,7 +163,7 @@ impl FetchOutcome {
     }
 }
 
-/// Bytes that are no message of a known version.
+/// The error for bytes that are not a valid replication message of a known version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a replication message of a known version")]
 pub struct MalformedMessage;
@@ -168,12 +179,12 @@ fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, Malformed
 }
 
 impl ReplicaFetch {
-    /// The message's bytes.
+    /// Encodes the fetch request with postcard.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_allocvec(self).expect("numbers and lists in memory always serialize")
     }
 
-    /// Reads a message; one that names too many partitions is refused.
+    /// Decodes a fetch request. Fails if the request is malformed or lists too many partitions.
     pub fn decode(version: u8, bytes: &[u8]) -> Result<Self, MalformedMessage> {
         let fetch: Self = decode(version, bytes)?;
         if fetch.changed.len() > FETCH_PARTITIONS_MAX || fetch.forgotten.len() > FETCH_PARTITIONS_MAX {
@@ -184,12 +195,12 @@ impl ReplicaFetch {
 }
 
 impl ReplicaFetchReply {
-    /// The message's bytes.
+    /// Encodes the fetch reply with postcard.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_allocvec(self).expect("numbers and lists in memory always serialize")
     }
 
-    /// Reads a message.
+    /// Decodes a fetch reply. Fails if the version is unknown or the bytes are malformed.
     pub fn decode(version: u8, bytes: &[u8]) -> Result<Self, MalformedMessage> {
         decode(version, bytes)
     }
@@ -243,7 +254,7 @@ mod tests {
         bytes.iter().map(|b| format!("{b:02x}")).collect()
     }
 
-    /// Bytes that released versions send. Lines are added here, never changed.
+    /// Pins the encoding that released versions send. Add new cases, but never change existing ones.
     #[test]
     fn released_bytes_stay_readable() {
         let topic = "07".repeat(16);

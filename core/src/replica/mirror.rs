@@ -1,13 +1,15 @@
-//! The part of a leader that takes its batches from another cluster, and its promotion to one that takes them from producers.
+//! The leader of a mirror partition, which appends batches copied from a source cluster, and its promotion to a
+//! leader that accepts writes from producers.
 //!
 //! ```text
 //!  epochs below PROMOTED_EPOCH_MIN      the first promoted epoch
 //!  ─────────────────────────────────┬──────────────────────────────────────────────
-//!  the source's batches, as they are│ aborts of what is still open │ our producers
+//!  the source's batches, not changed│ aborts for open transactions │ local producers
 //! ```
 //!
-//! Both clusters give out the same producer ids, so the copied producers have to be forgotten where ours begin. A promotion
-//! raises the leader epoch by a leap. The log itself then shows that place to followers, to recovery and to the object store.
+//! Both clusters assign the same producer ids, so the replica must discard the copied producers' state where
+//! local writes start. A promotion raises the leader epoch by [`PROMOTED_EPOCH_MIN`], so the log itself marks
+//! that position for followers, for recovery and for the object store.
 
 use super::exchange::CutReason;
 use super::{Effect, Replica, Role};
@@ -19,70 +21,81 @@ use crate::replica::ProduceError;
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// A promotion adds this to a partition's epochs. Elections and restores never get so far.
+/// The amount that promoting a mirror topic adds to a partition's epochs. Elections and restores never raise an
+/// epoch this high.
 pub const PROMOTED_EPOCH_MIN: i32 = 500_000_000;
 
-/// The coordinator's epoch in the markers that a promoted leader writes for copied transactions. No coordinator has it.
+/// The coordinator epoch in the abort markers that a promoted leader writes for copied transactions. No real
+/// coordinator has this epoch.
 pub const FAILOVER_COORDINATOR: LeaderEpoch = LeaderEpoch(-2);
 
-/// Whether this is an epoch of a mirror topic after its promotion.
+/// Whether `epoch` is a leader epoch from after the promotion of a mirror topic.
 pub const fn is_promoted(epoch: LeaderEpoch) -> bool {
     epoch.0 >= PROMOTED_EPOCH_MIN
 }
 
-/// What a mirror wants of a leader.
+/// A mirror's request to change the log of a partition's leader. The leader ignores it if the leader epoch or
+/// log end no longer match.
 #[derive(Clone, Debug)]
 pub struct Copied {
-    /// The leadership that it was decided for.
+    /// The leader epoch for which the mirror made the request.
     pub leader_epoch: LeaderEpoch,
-    /// The end that the log had then.
+    /// The log end offset at the time when the mirror made the request.
     pub end: Offset,
     pub change: CopyChange,
 }
 
-/// A change of a mirror partition's log.
+/// A change that a mirror makes to the log of a target partition.
 #[derive(Clone, Debug)]
 pub enum CopyChange {
-    /// Append batches of the source at their own offsets. They carry this leader's epoch.
+    /// Append batches from the source cluster at their original offsets. They carry this leader's epoch.
     Append(Vec<StampedBatch>),
-    /// The source's log starts here. A log that ends before it is emptied.
+    /// Advance the log start to this offset, the source's log start. A log that ends before the offset is reset
+    /// to an empty log.
     StartAt(Offset),
-    /// Cut the log, as the operator has ordered. Only the first change of an epoch can do that.
+    /// Truncate the log at this offset, at the operator's request. This is allowed only before the leader's
+    /// first append in its epoch.
     Cut(Offset),
 }
 
-/// Where the leader of a mirror partition stands.
+/// A snapshot of the offsets and epochs of a mirror partition's leader, from which the mirror decides what to
+/// copy next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyPosition {
-    /// Its leadership.
+    /// The leader's current epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The log's start.
+    /// The log start offset.
     pub start: Offset,
-    /// The first offset on its disk. The object store has those before it.
+    /// The first offset on the leader's disk. Earlier records are only in the object store.
     pub local_start: Offset,
-    /// No cut can go below this offset: other replicas may have the records before it only in the object store.
+    /// The lowest offset to which the log can be truncated. Other replicas may have earlier records only in the
+    /// object store.
     pub tiered_end: Offset,
-    /// The offset behind the last batch that it has taken.
+    /// The offset after the last batch that the leader has accepted, including appends in flight.
     pub end: Offset,
-    /// Every replica in sync has the log up to here. `None` while a new leader does not know that.
+    /// The offset up to which every in-sync replica has the log, or `None` while a new leader does not know it
+    /// yet.
     pub committed: Option<Offset>,
-    /// Its high watermark. A log that starts over takes it along, before any follower has.
+    /// The leader's high watermark. A log reset moves it to the new log start, before any follower has reached
+    /// that offset.
     pub high_watermark: Offset,
-    /// The leader epoch of its last batch; [`LeaderEpoch::NONE`] in an empty log.
+    /// The leader epoch of the log's last batch, or [`LeaderEpoch::NONE`] if the log is empty.
     pub last_epoch: LeaderEpoch,
-    /// Whether the disk has done all that was asked of it.
+    /// Whether the log has no append or truncation in flight.
     pub is_settled: bool,
-    /// Whether a transaction has records here, and no marker yet.
+    /// Whether the log contains records of a transaction that has no marker yet.
     pub has_open_transaction: bool,
 }
 
 impl Replica {
-    /// Whether it leads, and takes its batches from another cluster.
+    /// Whether this replica leads a mirror partition that is not promoted, and so copies its batches from a
+    /// source cluster.
     pub fn is_copying(&self) -> bool {
         self.settings.is_mirror && self.leader_epoch().is_some_and(|epoch| !is_promoted(epoch))
     }
 
-    /// Where it stands, if it [is copying](Replica::is_copying).
+    /// Returns the leader's offsets and epochs, or `None` unless the replica [is copying](Replica::is_copying)
+    /// for a mirror.
     pub fn copy_position(&self) -> Option<CopyPosition> {
         let Role::Leader(leader) = &self.role else { return None };
         let (start, end) = (self.log.start, self.log.next);
@@ -101,18 +114,21 @@ impl Replica {
         })
     }
 
-    /// Refuses what anybody but the mirror wants to append to a mirror partition: it would take an offset of the source.
+    /// Rejects a produced batch while the partition is a mirror, because the batch would occupy an offset that
+    /// belongs to the source.
     pub(super) fn check_takes_writes(&self, batch: &ValidBatch) -> Result<(), ProduceError> {
         if guard!(MirrorTakesNoWrites, !self.is_copying()) {
             return Ok(());
         }
-        // A transaction can name the partition without having written there. This code ends its coordinator's attempts.
+        // A transaction can include the partition without having written to it. This error code stops its
+        // coordinator from retrying the marker.
         let is_marker = Content::of(batch.header(), batch.bytes()) != Content::Records;
         let code = if is_marker { ErrorCode::InvalidProducerEpoch } else { ErrorCode::PolicyViolation };
         Err(ProduceError { code, message: "the topic is a mirror of another cluster".to_owned() })
     }
 
-    /// Makes a change for the mirror, unless it was decided for another leadership or another end.
+    /// Applies a mirror's change to the log, unless the request was made for a different leader epoch or log
+    /// end.
     pub(super) fn take_copied(&mut self, now: Now, copied: Copied, out: &mut Outbox<Effect>) {
         let Some(position) = self.copy_position() else { return };
         let is_current = copied.leader_epoch == position.leader_epoch && copied.end == position.end;
@@ -143,7 +159,7 @@ impl Replica {
 
     fn continues_with(&self, batches: &[StampedBatch], leader_epoch: LeaderEpoch) -> bool {
         let mut next = self.log.next;
-        // The source's log can start inside of a batch (KIP-107).
+        // The source's log can start in the middle of a batch (KIP-107).
         let mut may_begin_earlier = self.is_settled() && self.log.local_start == self.log.next;
         for StampedBatch { header, .. } in batches {
             let fits = header.next_offset() > next && (header.base_offset >= next || may_begin_earlier);
@@ -156,7 +172,8 @@ impl Replica {
     }
 
     fn cut_copy(&mut self, to: Offset, position: CopyPosition, out: &mut Outbox<Effect>) {
-        // Followers take two logs with the same epoch at an offset for equal, so an epoch writes each offset once.
+        // Followers assume that two logs with the same epoch at an offset are equal, so an epoch must write
+        // each offset only once.
         if !guard!(CopyCutInNewEpoch, position.last_epoch < position.leader_epoch) {
             return;
         }
@@ -169,7 +186,8 @@ impl Replica {
         self.restart_epoch();
     }
 
-    /// A leader's log was cut or emptied: its epoch begins at the new end.
+    /// Moves the start of the leader's epoch to the new log end after a truncation or reset. Does nothing on a
+    /// follower.
     pub(super) fn restart_epoch(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         self.epochs.truncate_end(self.log.next);
@@ -178,8 +196,9 @@ impl Replica {
         leader.restart_at(self.log.next, self.high_watermark);
     }
 
-    /// Begins a promoted leadership over copied batches. Their open transactions have no coordinator here, so they are aborted.
-    /// If this leader dies meanwhile, the next one finds the rest still open.
+    /// Aborts the copied producers' open transactions and discards their state when a promoted leader epoch
+    /// starts. These transactions have no coordinator in this cluster. If the leader fails partway, the next
+    /// leader aborts the rest.
     pub(super) fn end_copied_producers(&mut self, now: Now, epoch: LeaderEpoch, out: &mut Outbox<Effect>) {
         if !is_promoted(epoch) || self.producers.are_own() {
             return;

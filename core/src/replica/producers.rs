@@ -1,8 +1,8 @@
-//! What a partition remembers of its idempotent producers, to recognise batches that they send again (KIP-98,
-//! KIP-360).
+//! A partition's state of its idempotent producers, used to detect retried batches (KIP-98, KIP-360).
 //!
-//! It follows from the batches in the log alone. So every replica has the same, and a snapshot with the records behind
-//! it gives what reading the whole log would give. Only the leader checks new batches against it.
+//! The state derives only from the batches in the log. Every replica therefore has the same state, and a
+//! snapshot plus the batches after it gives the same result as reading the entire log. Only the leader
+//! validates new batches against it.
 
 use super::mirror::{FAILOVER_COORDINATOR, is_promoted};
 use super::transactions::{Aborted, AbortedIndex};
@@ -14,114 +14,117 @@ use crate::{guard, planted};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// How many batches of a producer can still be answered when they are sent again: as many as a client may have
-/// in flight (`max.in.flight.requests.per.connection`).
+/// The number of recent batches per producer for which a retry is detected as a duplicate. It equals the number
+/// of requests that a client may have in flight (`max.in.flight.requests.per.connection`).
 pub(crate) const RETAINED_BATCHES_MAX: usize = 5;
 
-/// A batch that a producer may send again.
+/// The metadata of a producer's recent batch, retained to detect a retry of that batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedBatch {
-    /// The sequence of its first record.
+    /// The sequence number of the batch's first record.
     pub base_sequence: Sequence,
-    /// The sequence of its last record.
+    /// The sequence number of the batch's last record.
     pub last_sequence: Sequence,
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
-    /// Its largest timestamp.
+    /// The largest timestamp in the batch.
     pub timestamp: Timestamp,
 }
 
-/// One producer's state.
+/// The state of one idempotent or transactional producer in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Producer {
-    /// The newest session that wrote here.
+    /// The latest producer epoch that wrote to this partition.
     pub epoch: ProducerEpoch,
-    /// The newest batches of that session, oldest first.
+    /// The producer's most recent batches in its current epoch, oldest first.
     pub batches: VecDeque<RetainedBatch>,
-    /// The largest timestamp of the last batch; decides when the state expires.
+    /// The largest timestamp of the producer's last batch, which determines when this entry expires.
     pub last_timestamp: Timestamp,
-    /// The first offset of the transaction that is open, if one is.
+    /// The first offset of the producer's open transaction, if it has one.
     pub open_transaction: Option<Offset>,
 }
 
 impl Producer {
-    /// The sequence of the newest batch; −1 if none is remembered.
+    /// Returns the last sequence number of the producer's latest batch, or −1 if no batch is retained.
     pub fn last_sequence(&self) -> Sequence {
         self.batches.back().map_or(Sequence(-1), |batch| batch.last_sequence)
     }
 
-    /// The offset of the newest batch's last record; none if none is remembered.
+    /// Returns the last offset of the producer's latest batch, or `None` if no batch is retained.
     pub fn last_offset(&self) -> Option<Offset> {
         self.batches.back().map(|batch| batch.last_offset)
     }
 }
 
-/// What a batch is to the producer state.
+/// The result of checking a valid batch against the producer state: new or duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// New: append it.
+    /// The batch is new and must be appended.
     Append,
-    /// One of the last five, sent again: answer as the first time.
+    /// The batch is a retry of one of the producer's last five batches, or of its last marker. The leader
+    /// replies with the original offsets.
     Duplicate(RetainedBatch),
 }
 
-/// Why a producer's batch is refused.
+/// The reason why the producer state rejects a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequenceError {
-    /// A session older than the newest: INVALID_PRODUCER_EPOCH.
+    /// The batch's producer epoch is older than the latest one: INVALID_PRODUCER_EPOCH.
     StaleEpoch {
-        /// The batch's session.
+        /// The producer epoch of the rejected batch.
         epoch: ProducerEpoch,
-        /// The newest session seen.
+        /// The latest epoch of this producer in the partition.
         newest: ProducerEpoch,
     },
-    /// Not the sequence that comes next: OUT_OF_ORDER_SEQUENCE_NUMBER.
+    /// The batch does not start at the next expected sequence number: OUT_OF_ORDER_SEQUENCE_NUMBER.
     OutOfOrder {
-        /// The batch's first sequence.
+        /// The first sequence number of the rejected batch.
         base_sequence: Sequence,
-        /// The last sequence of the batch before; −1 if the session is new.
+        /// The last sequence number of the producer's previous batch, or −1 if the producer epoch is new.
         last_sequence: Sequence,
     },
-    /// A batch outside of a transaction, while its producer has one open: INVALID_TXN_STATE.
+    /// The batch is not transactional, but its producer has an open transaction: INVALID_TXN_STATE.
     InTransaction,
-    /// A marker of a coordinator that was replaced: TRANSACTION_COORDINATOR_FENCED.
+    /// The marker comes from a transaction coordinator that has been replaced: TRANSACTION_COORDINATOR_FENCED.
     StaleCoordinator,
 }
 
-/// The newest marker of a producer.
+/// A producer's latest transaction marker in the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastMarker {
-    /// Where it lies.
+    /// The offset of the marker.
     pub(crate) offset: Offset,
-    /// Who wrote it, and for which transaction.
+    /// The epoch of the coordinator that wrote the marker, and the number of the transaction that it ended.
     pub(crate) transaction_number: TransactionNumber,
 }
 
-/// A transaction that a marker has ended.
+/// A transaction that a commit or abort marker has ended in this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndedTransaction {
     pub producer_id: ProducerId,
-    /// The offset of its first record in this partition.
+    /// The offset of the transaction's first record in this partition.
     pub first_offset: Offset,
     /// The offset of the marker.
     pub last_offset: Offset,
-    /// Whether it was committed or aborted.
+    /// Whether the transaction was committed or aborted.
     pub marker: Marker,
 }
 
-/// The batches from which a replica rebuilds the state of its producers. Compaction keeps them, if only as empty headers.
+/// The batches from which a replica rebuilds its producer state. Compaction retains them, at least as empty
+/// headers.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerBatches {
-    /// The last offsets of the batches and markers that the state remembers.
+    /// The last offsets of the batches and markers that the producer state references.
     last_offsets: SortedSet<Offset>,
-    /// For each producer whose remembered batches a cut could all take: the epoch and sequence of the oldest of them.
+    /// The epoch and base sequence of the oldest retained batch, for each producer whose retained batches are
+    /// all uncommitted and could be truncated.
     oldest_uncommitted: SortedMap<ProducerId, (ProducerEpoch, Sequence)>,
 }
 
 impl ProducerBatches {
-    /// Whether compaction has to keep this batch.
+    /// Whether compaction must retain this batch.
     pub fn contains(&self, batch: &BatchHeader) -> bool {
         if self.last_offsets.contains(&batch.last_offset()) {
             return true;
@@ -132,67 +135,74 @@ impl ProducerBatches {
     }
 }
 
-/// The producers of one partition.
+/// The producer state of one partition: each producer's recent batches and last marker, and the open and
+/// aborted transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Producers {
     producers: SortedMap<ProducerId, Producer>,
-    /// The first offsets of all open transactions: each fetch asks for the least, however many producers there are.
+    /// The first offsets of all open transactions. Every fetch needs the smallest, so this set avoids a scan of
+    /// all producers.
     open: SortedSet<Offset>,
     markers: SortedMap<ProducerId, LastMarker>,
     aborted: AbortedIndex,
-    /// The log is of a promoted mirror topic, and the producers of the copied batches are forgotten.
+    /// Whether the log belongs to a promoted mirror topic and the state of the copied producers has been
+    /// discarded.
     are_own: bool,
 }
 
-/// The version of [`Producers::snapshot`]'s bytes. Markers follow the [`Snapshot`], if there are any.
+/// The format version of [`Producers::snapshot`]. The producers' last markers, if any, follow the
+/// [`ProducerStateSnapshot`].
 const SNAPSHOT_VERSION: u8 = 1;
-/// The same bytes, of a state that has forgotten copied producers.
+/// The snapshot version for a promoted mirror topic whose copied producers were discarded. The layout is that
+/// of `SNAPSHOT_VERSION`.
 const SNAPSHOT_VERSION_OWN: u8 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct Snapshot {
-    /// Covers the log before this offset.
+    /// The snapshot covers all batches before this offset.
     end: Offset,
     producers: Vec<(ProducerId, Producer)>,
 }
 
-/// A snapshot's bytes are not one. The state is then rebuilt from the log.
+/// The error for bytes that are not a valid producer-state snapshot. The caller then rebuilds the state from
+/// the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a producer-state snapshot of a known version")]
 pub struct SnapshotError;
 
 impl Producers {
-    /// No producers.
+    /// Creates an empty producer state.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many producers are remembered.
+    /// Returns the number of tracked producers.
     pub fn len(&self) -> usize {
         self.producers.len()
     }
 
-    /// Whether nothing is remembered.
+    /// Whether the state tracks no producers.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()
     }
 
-    /// All producers, by id.
+    /// Iterates over all producers in order of producer id.
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
         self.producers.iter().map(|(id, producer)| (*id, producer))
     }
 
-    /// What to do with a client's batch, as Kafka's `ProducerAppendInfo` decides.
+    /// Checks a batch's producer epoch and sequence number and detects duplicates, like Kafka's
+    /// `ProducerAppendInfo`.
     ///
-    /// A producer that is not known may start anywhere (KIP-360): its state may have expired here. A new epoch of
-    /// a known producer starts at 0.
+    /// An unknown producer may start at any sequence number, because its state may have expired (KIP-360). A
+    /// new epoch of a known producer must start at 0.
     pub fn check(&self, batch: &BatchHeader) -> Result<Verdict, SequenceError> {
         let known = self.producers.get(&batch.producer_id).filter(|_| batch.has_producer_id());
         let Some(known) = known else {
             return Ok(Verdict::Append);
         };
         let (epoch, base_sequence) = (batch.producer_epoch, batch.base_sequence);
-        // Markers and a group's offsets come from brokers, which number no records.
+        // Brokers write markers and group offsets without sequence numbers.
         let is_numbered = !batch.attributes.is_control() && base_sequence >= Sequence(0);
         if epoch == known.epoch && is_numbered {
             let again = known
@@ -218,7 +228,7 @@ impl Producers {
         if known.open_transaction.is_some() && !batch.attributes.is_transactional() {
             return Err(SequenceError::InTransaction);
         }
-        // an epoch that a marker began has no batch yet: it, too, starts at 0
+        // An epoch that a marker started has no batch yet, so its sequence also starts at 0.
         let last_sequence = if epoch == known.epoch { known.last_sequence() } else { Sequence(-1) };
         let next = if last_sequence == Sequence(-1) { Sequence(0) } else { last_sequence.plus(1) };
         if !guard!(ProducerSequenceIsNext, base_sequence == next) {
@@ -227,7 +237,8 @@ impl Producers {
         Ok(Verdict::Append)
     }
 
-    /// What to do with a marker. Its coordinator sends it until it hears an answer, so a copy may come at any time.
+    /// Checks a transaction marker's epochs and detects duplicates. The coordinator resends a marker until it
+    /// receives a reply, so a duplicate may arrive at any time.
     pub(crate) fn check_marker(
         &self,
         batch: &BatchHeader,
@@ -253,32 +264,34 @@ impl Producers {
         }))
     }
 
-    /// One producer.
+    /// Returns the state of the producer with this id, if it is tracked.
     pub fn get(&self, id: ProducerId) -> Option<&Producer> {
         self.producers.get(&id)
     }
 
-    /// The newest marker of a producer.
+    /// Returns the latest transaction marker of the producer with this id.
     pub(crate) fn last_marker(&self, id: ProducerId) -> Option<LastMarker> {
         self.markers.get(&id).copied()
     }
 
-    /// The last offsets of each producer's newest batch and newest marker.
+    /// Returns the last offsets of each producer's latest batch and latest marker.
     pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
         let markers = self.markers.values().map(|marker| marker.offset);
         self.producers.values().filter_map(Producer::last_offset).chain(markers)
     }
 
-    /// The batches that compaction has to keep while the log may be cut at `committed`.
+    /// Returns the batches that compaction must retain so that the producer state can be rebuilt, even after a
+    /// truncation to `committed`.
     pub fn batches_to_keep(&self, committed: Offset) -> ProducerBatches {
-        // A replica that reads its state from the log has to recognise each batch that may be sent again, not only the
-        // newest (ST-10).
+        // A replica that rebuilds its state from the log must recognise every batch that may be retried, not
+        // only the latest (ST-10).
         let older = planted!(RetainedBatchesStay, 0, RETAINED_BATCHES_MAX - 1);
         let batches = self.producers.values().flat_map(|it| it.batches.iter().rev().skip(1).take(older));
         let last_offsets = batches.map(|batch| batch.last_offset).chain(self.last_offsets()).collect();
 
-        // A cut can take all the remembered batches of a producer. It takes no older one, which was acknowledged before the
-        // newest was sent. The batch right before them then tells which sequence comes next.
+        // A truncation can remove all retained batches of a producer. It cannot remove an older batch, which
+        // was acknowledged before the latest was sent. The batch just before the retained ones then determines
+        // the next sequence number.
         let mut oldest_uncommitted = SortedMap::new();
         for (id, producer) in &self.producers {
             if let Some(oldest) = producer.batches.front()
@@ -290,24 +303,26 @@ impl Producers {
         ProducerBatches { last_offsets, oldest_uncommitted }
     }
 
-    /// The aborted transactions of the log. A [snapshot](Producers::snapshot) leaves them out.
+    /// Returns the index of the log's aborted transactions, which a [snapshot](Producers::snapshot) does not
+    /// include.
     pub const fn aborted(&self) -> &AbortedIndex {
         &self.aborted
     }
 
-    /// Whether the log is known to have markers. Those of committed transactions are forgotten with their producers.
+    /// Whether the log is known to contain transaction markers. Commit markers are no longer tracked once their
+    /// producers expire.
     pub fn has_ended_transactions(&self) -> bool {
         !self.markers.is_empty() || self.aborted != AbortedIndex::default()
     }
 
-    /// The same, to put them back beside a snapshot.
+    /// Returns the index of aborted transactions mutably, for example to restore it after loading a snapshot.
     pub const fn aborted_mut(&mut self) -> &mut AbortedIndex {
         &mut self.aborted
     }
 
-    /// Takes note of a batch of the log. The batches must come in the order of the log, each once.
+    /// Updates the producer state with a batch of the log. Callers must pass each batch once, in log order.
     ///
-    /// Returns the transaction that the batch ends, if it is the marker of one that wrote here.
+    /// If the batch is the marker of a transaction that wrote to this partition, returns that transaction.
     pub fn observe(&mut self, batch: &BatchHeader, content: Content) -> Option<EndedTransaction> {
         if is_promoted(batch.leader_epoch) != self.are_own {
             self.observe_promotion(content);
@@ -347,12 +362,14 @@ impl Producers {
         None
     }
 
-    /// Whether the producers of a mirror's source are forgotten. False in a topic that never was a mirror.
+    /// Whether the state has passed a mirror's promotion, which discards the source cluster's producers. Always
+    /// `false` for a topic that was never a mirror.
     pub const fn are_own(&self) -> bool {
         self.are_own
     }
 
-    /// Forgets the producers of a mirror's source, because ours have the same ids. What they aborted stays aborted.
+    /// Discards the producers copied from a mirror's source, because local producers use the same ids. The
+    /// index of aborted transactions is retained.
     pub(super) fn forget_copied(&mut self) {
         if planted!(CopiedProducersForgotten, false, true) {
             *self = Self { aborted: std::mem::take(&mut self.aborted), ..Self::default() };
@@ -362,11 +379,13 @@ impl Producers {
 
     fn observe_promotion(&mut self, content: Content) {
         if self.are_own {
-            // This replica was promoted and wrote nothing. Its new leader had copied more.
+            // This replica was promoted but wrote nothing, and its new leader had copied more batches from the
+            // source.
             self.are_own = false;
             return;
         }
-        // The aborts of a failover still belong to the copied producers. Compaction may have emptied one.
+        // The abort markers of a failover still belong to the copied producers. Compaction may have emptied
+        // such a marker.
         let is_failover = matches!(content, Content::Marker(_, FAILOVER_COORDINATOR) | Content::OtherControl);
         if !is_failover {
             self.forget_copied();
@@ -394,10 +413,10 @@ impl Producers {
         Some(EndedTransaction { producer_id, first_offset, last_offset, marker })
     }
 
-    /// Adds what `older` remembers of batches that this state has not seen, because they have left the disk.
+    /// Merges in the state from `older`, which covers batches that are no longer on the local disk.
     ///
-    /// A transaction that is open in `older` counts as closed. Its pieces in the store already say how it has ended, and after
-    /// an unclean election its marker might never come.
+    /// A transaction that is open in `older` counts as closed. Its chunks in the object store already record
+    /// its outcome, and after an unclean election its marker might never arrive.
     pub(super) fn add_older(&mut self, older: &Self) {
         if self.are_own && !older.are_own {
             return;
@@ -424,25 +443,26 @@ impl Producers {
         }
     }
 
-    /// Whether what lies at or behind `offset` has left a mark here. Else a log cut there has the same producers.
+    /// Whether the state reflects any batch or marker at or after `offset`. If not, truncating the log at
+    /// `offset` leaves the producer state unchanged.
     pub(crate) fn wrote_at_or_behind(&self, offset: Offset) -> bool {
         // The producer of an aborted transaction may have expired.
         self.last_offsets().any(|last| last >= offset)
             || !self.aborted.marked_within(offset, Offset(i64::MAX)).is_empty()
     }
 
-    /// The first offset of the oldest open transaction.
+    /// Returns the first offset of the oldest open transaction.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         self.open.first().copied()
     }
 
-    /// Forgets producers that were silent for `expiration_ms` and have no transaction open
-    /// (`producer.id.expiration.ms`).
+    /// Removes producers that have not written for `expiration_ms` (`producer.id.expiration.ms`) and have no
+    /// open transaction.
     pub fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
         self.expire_unless(now, expiration_ms, |_| false);
     }
 
-    /// As [`Producers::expire`], but those that `stays` picks stay in any case.
+    /// Like [`Producers::expire`], but always retains the producers for which `should_retain` returns `true`.
     pub fn expire_unless(&mut self, now: Timestamp, expiration_ms: i64, stays: impl Fn(ProducerId) -> bool) {
         self.producers.retain(|id, producer| {
             let is_recent = now.ms_since(producer.last_timestamp) < expiration_ms;
@@ -451,7 +471,7 @@ impl Producers {
         self.markers.retain(|id, _| self.producers.contains_key(id));
     }
 
-    /// The state as bytes; `end` is the offset behind the last batch observed.
+    /// Serializes the producer state. `end` is the offset after the last observed batch.
     pub fn snapshot(&self, end: Offset) -> Vec<u8> {
         let producers = self.producers.iter().map(|(id, producer)| (*id, producer.clone())).collect();
         let version = if self.are_own { SNAPSHOT_VERSION_OWN } else { SNAPSHOT_VERSION };
@@ -462,7 +482,8 @@ impl Producers {
         bytes.expect("numbers and lists in memory always serialize")
     }
 
-    /// The state that [`Producers::snapshot`] wrote, and the offset from which batches are still to be observed.
+    /// Restores the state that [`Producers::snapshot`] serialized. Also returns the offset from which the
+    /// caller must replay batches.
     pub fn from_snapshot(bytes: &[u8]) -> Result<(Self, Offset), SnapshotError> {
         let [version @ (SNAPSHOT_VERSION | SNAPSHOT_VERSION_OWN), body @ ..] = bytes else {
             return Err(SnapshotError);
@@ -482,17 +503,17 @@ impl Producers {
         Ok((Self { producers, open, markers, aborted: AbortedIndex::default(), are_own }, snapshot.end))
     }
 
-    /// Panics if a producer's batches contradict each other.
+    /// Panics if a producer's retained batches or the set of open transactions are inconsistent.
     pub fn assert_invariants(&self) {
         let open: SortedSet<_> =
             self.producers.values().filter_map(|producer| producer.open_transaction).collect();
-        assert_eq!(open, self.open, "the open transactions are those of the producers");
+        assert_eq!(open, self.open, "the set of open transactions matches the producers");
         for (id, producer) in &self.producers {
-            assert!(producer.batches.len() <= RETAINED_BATCHES_MAX, "producer {id} remembers five batches");
+            assert!(producer.batches.len() <= RETAINED_BATCHES_MAX, "producer {id} retains at most five batches");
             for (a, b) in producer.batches.iter().zip(producer.batches.iter().skip(1)) {
                 assert!(
                     a.last_offset < b.base_offset,
-                    "producer {id}: batches rise in offset: {a:?}, then {b:?}"
+                    "producer {id}: batch offsets increase: {a:?}, then {b:?}"
                 );
             }
         }

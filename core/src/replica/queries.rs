@@ -1,4 +1,5 @@
-//! Reads that change nothing: which records may be read, where an epoch ends, which offset belongs to a time.
+//! Read-only queries on a replica: which records a fetch may read, where a leader epoch ends, and which offset
+//! matches a timestamp.
 
 use super::epochs::EpochEnd;
 use super::leader::{HighWatermark, LeaderState};
@@ -9,123 +10,127 @@ use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Seque
 use crate::time::Timestamp;
 use crate::{guard, planted};
 
-/// What a reader wants to see (KIP-98).
+/// The isolation level of a read, which determines whether records of open transactions are visible (KIP-98).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// Everything below the high watermark.
+    /// Read all records below the high watermark.
     #[default]
     ReadUncommitted,
-    /// Nothing of transactions that are open: everything below the last stable offset.
+    /// Read only records below the last stable offset, which excludes open transactions.
     ReadCommitted,
 }
 
 impl Isolation {
-    /// Its number in requests.
+    /// Returns the isolation level's code in Kafka requests.
     pub const fn level(self) -> i8 {
         self as i8
     }
 }
 
-/// Where a consumer wants to read, and what it knows of the partition.
+/// The parameters of a consumer's fetch from one partition: offset, epochs and isolation level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchFrom {
-    /// The next offset it wants.
+    /// The offset of the next record that the consumer wants to read.
     pub offset: Offset,
-    /// The leader epoch it believes in (KIP-320).
+    /// The leader epoch in the consumer's metadata, used for fencing (KIP-320).
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// The epoch of the last record it read (KIP-595, KIP-320).
+    /// The leader epoch of the last record that the consumer read, used to detect divergence (KIP-595,
+    /// KIP-320).
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// Which end counts for it.
+    /// The isolation level, which decides whether the read ends at the high watermark or at the last stable
+    /// offset.
     pub isolation: Isolation,
-    /// Whether a follower may serve it (KIP-392).
+    /// Whether a follower replica may serve the fetch (KIP-392).
     pub from_follower: bool,
 }
 
-/// What a fetch may be given.
+/// The offset up to which a fetch may read a partition, and the partition's offsets to report in the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchBounds {
-    /// Read up to here, exclusively. At or below the position: nothing for now.
+    /// The exclusive end of the readable range. If it is at or below the fetch offset, there is nothing to read
+    /// yet.
     pub end: Offset,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     pub log_start: Offset,
-    /// The reader's last record is not in this log; it must go back to this end (KIP-595). Nothing is read then.
+    /// Set if the reader's last record is not in this log. The fetch then returns no records, and the reader
+    /// must rewind to this epoch's end offset (KIP-595).
     pub diverging: Option<EpochEnd>,
 }
 
-/// The answer to ListOffsets, as far as it is known without reading the log.
+/// The result of a ListOffsets query, or the log search that is still needed to obtain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListedOffset {
-    /// Here it is; −1 where Kafka answers −1.
+    /// The result is known without reading the log. A field is −1 wherever Kafka returns −1.
     Found {
-        /// The timestamp found, −1 for the special ones.
+        /// The timestamp to return, which is −1 for special queries such as earliest and latest.
         timestamp: Timestamp,
         offset: Offset,
-        /// The epoch of that offset, −1 if unknown.
+        /// The leader epoch of the returned offset, or −1 if it is unknown.
         leader_epoch: LeaderEpoch,
     },
-    /// Look in the log for the first record at or after this time. One at or beyond `end`, or none, is answered
-    /// with −1 and −1.
+    /// The caller must search the log for the first record at or after `timestamp`. If there is none below
+    /// `end`, the response has −1 as timestamp and offset.
     Lookup {
-        /// The time wanted.
+        /// The timestamp to search for.
         timestamp: Timestamp,
-        /// Where the readable log ends.
+        /// The exclusive end of the readable log, which bounds the search.
         end: Offset,
     },
-    /// Look in the log for the record with the largest timestamp (KIP-734), below `end` as above.
+    /// The caller must search the log below `end` for the record with the largest timestamp (KIP-734).
     LookupMaxTimestamp {
-        /// Where the readable log ends.
+        /// The exclusive end of the readable log, which bounds the search.
         end: Offset,
     },
 }
 
-/// One producer as DescribeProducers tells (KIP-664).
+/// One producer's state as reported by DescribeProducers (KIP-664).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
     pub id: ProducerId,
-    /// Its newest epoch.
+    /// The producer's latest epoch.
     pub epoch: ProducerEpoch,
-    /// The sequence of its last record, −1 if none is remembered.
+    /// The sequence number of the producer's last record, or −1 if no batch is retained.
     pub last_sequence: Sequence,
-    /// The timestamp of its last batch.
+    /// The timestamp of the producer's last batch.
     pub last_timestamp: Timestamp,
-    /// Where its open transaction begins, −1 if none is open.
+    /// The first offset of the producer's open transaction, or −1 if it has none.
     pub transaction_start: Offset,
-    /// The coordinator that wrote its last marker, −1 if there is none.
+    /// The epoch of the coordinator that wrote the producer's last marker, or −1 if there is no marker.
     pub coordinator_epoch: LeaderEpoch,
 }
 
-/// ListOffsets' special timestamps.
+/// The negative timestamps that have a special meaning in a ListOffsets request.
 mod special {
     pub(super) const LATEST: i64 = -1;
     pub(super) const EARLIEST: i64 = -2;
-    /// KIP-734.
+    /// Requests the offset of the record with the largest timestamp (KIP-734).
     pub(super) const MAX_TIMESTAMP: i64 = -3;
-    /// KIP-405.
+    /// Requests the first offset on the local disk (KIP-405).
     pub(super) const EARLIEST_LOCAL: i64 = -4;
-    /// KIP-1005.
+    /// Requests the last offset in the object store (KIP-1005).
     pub(super) const LATEST_TIERED: i64 = -5;
-    /// KIP-1023.
+    /// Requests the first offset that has not been uploaded to the object store yet (KIP-1023).
     pub(super) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 }
 
 impl Replica {
-    /// Whose replica this is.
+    /// Returns the partition to which this replica belongs.
     pub const fn partition(&self) -> TopicPartition {
         self.partition
     }
 
-    /// What the replica is at present.
+    /// Returns the replica's current role: leader, follower or offline.
     pub const fn role(&self) -> &Role {
         &self.role
     }
 
-    /// The settings in force.
+    /// Returns the replica's current settings.
     pub const fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// The leader epoch, if this replica leads.
+    /// Returns the leader epoch, or `None` if this replica is not the leader.
     pub const fn leader_epoch(&self) -> Option<LeaderEpoch> {
         match &self.role {
             Role::Leader(leader) => Some(leader.leader_epoch),
@@ -133,35 +138,37 @@ impl Replica {
         }
     }
 
-    /// The first offset that is kept, on this disk or in the object store.
+    /// Returns the log start offset: the first retained offset, on the local disk or in the object store.
     pub const fn log_start(&self) -> Offset {
         self.log.start
     }
 
-    /// The end of what the log holds.
+    /// Returns the log end offset, excluding appends that are still in flight.
     pub const fn log_end(&self) -> Offset {
         self.log.end
     }
 
-    /// The end of what would survive a power cut.
+    /// Returns the offset up to which the log is flushed and would survive a power loss.
     pub const fn flushed_end(&self) -> Offset {
         self.log.flushed
     }
 
-    /// The end of what is committed, as far as this replica knows.
+    /// Returns the high watermark: the end of the records that this replica knows to be committed.
     pub const fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// The end of what a read_committed consumer may see: no transaction below it is open.
+    /// Returns the last stable offset, up to which a `read_committed` consumer may read. No transaction below
+    /// it is open.
     pub fn last_stable_offset(&self) -> Offset {
         let open = planted!(StableBeforeOpen, None, self.producers.first_unstable_offset());
         let unstable = open.into_iter().chain(self.ending.first_offset());
-        // Retention may have taken the beginning of an open transaction.
+        // Retention may have deleted the start of an open transaction.
         unstable.map(|first| first.max(self.log.start)).fold(self.high_watermark, Offset::min)
     }
 
-    /// Where a read within these bounds ends, and the aborted transactions that the reader has to skip.
+    /// Returns the end offset of a read within `bounds`, and the aborted transactions that the reader must
+    /// skip. A `read_committed` read ends early if it would span too many aborted transactions.
     pub fn aborted_for(&self, from: FetchFrom, bounds: &FetchBounds) -> (Offset, Vec<Aborted>) {
         if from.isolation == Isolation::ReadUncommitted {
             return (bounds.end, Vec::new());
@@ -174,29 +181,30 @@ impl Replica {
         )
     }
 
-    /// The offset that the next batch gets.
+    /// Returns the base offset for the next batch: the log end offset including appends in flight.
     pub const fn next_offset(&self) -> Offset {
         self.log.next
     }
 
-    /// The epoch index.
+    /// Returns the log's leader epoch index.
     pub const fn epochs(&self) -> &Epochs {
         &self.epochs
     }
 
-    /// The producer state as of every append asked for. To be snapshot only while nothing is in flight, that is
-    /// when it is as of [`Replica::log_end`]: see [`Replica::producers_snapshot`].
+    /// Returns the producer state, including appends that are still in flight. It matches [`Replica::log_end`]
+    /// only while no append is in flight, so use [`Replica::producers_snapshot`] to persist it.
     pub const fn producers(&self) -> &Producers {
         &self.producers
     }
 
-    /// The producer state as bytes for a checkpoint at the log's end; none while an append is under way.
+    /// Serializes the producer state for a checkpoint at the log end. Returns `None` while an append is in
+    /// flight, or if the replica is permanently offline.
     pub fn producers_snapshot(&self) -> Option<Vec<u8>> {
         let is_settled = self.log.end == self.log.next && !self.has_ended();
         is_settled.then(|| self.producers.snapshot(self.log.end))
     }
 
-    /// Where reading ends for now.
+    /// Returns the offset up to which a consumer with this isolation level may currently read.
     pub(crate) fn readable_end(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::ReadUncommitted => self.high_watermark,
@@ -204,7 +212,8 @@ impl Replica {
         }
     }
 
-    /// What a fetch may read, or why it may not. Order: fence, then divergence, then range.
+    /// Returns the range that a consumer's fetch may read, or the error to respond with. Checks the leader
+    /// epoch first, then divergence, then the offset range.
     pub fn fetch_bounds(&self, from: FetchFrom) -> Result<FetchBounds, ErrorCode> {
         match (&self.role, from.from_follower) {
             (Role::Follower(follower), true) => fence(from.current_leader_epoch, follower.leader_epoch)?,
@@ -226,14 +235,15 @@ impl Replica {
                 return Ok(FetchBounds { diverging: Some(end), ..bounds });
             }
         }
-        // a position between high watermark and log end is legal: there is nothing yet (CF-03)
+        // An offset between the high watermark and the log end is valid; there is just nothing to read yet
+        // (CF-03).
         if from.offset < self.log.start || from.offset > self.log.end {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         self.around_damage(from.offset, bounds)
     }
 
-    /// Answers ListOffsets for a timestamp or one of its special values.
+    /// Resolves a ListOffsets query for a timestamp or for a special value such as earliest or latest.
     pub fn list_offset(
         &self,
         timestamp: i64,
@@ -264,7 +274,8 @@ impl Replica {
         }
     }
 
-    /// The readable end, once the high watermark has caught up with the leader's epoch (KIP-207).
+    /// Returns the end of the readable log, or OFFSET_NOT_AVAILABLE until the high watermark has reached the
+    /// start of the leader's epoch (KIP-207).
     fn known_end(&self, isolation: Isolation) -> Result<Offset, ErrorCode> {
         match &self.role {
             Role::Leader(leader)
@@ -276,7 +287,7 @@ impl Replica {
         }
     }
 
-    /// Answers OffsetForLeaderEpoch (KIP-101, KIP-279, KIP-320).
+    /// Returns the end offset of `epoch` for an OffsetForLeaderEpoch request (KIP-101, KIP-279, KIP-320).
     pub fn epoch_end(
         &self,
         asked: LeaderEpoch,
@@ -286,7 +297,8 @@ impl Replica {
         Ok(self.epochs.end_offset_for(asked, self.log.end))
     }
 
-    /// Answers DescribeProducers (KIP-664).
+    /// Returns the partition's producers for a DescribeProducers request (KIP-664). Fails unless this replica
+    /// is the leader.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, ErrorCode> {
         self.leader()?;
         let active = self.producers.iter().map(|(id, producer)| ActiveProducer {
@@ -303,16 +315,20 @@ impl Replica {
         Ok(active.collect())
     }
 
-    /// The leader's epoch, if this replica leads and the asker believes in no other epoch (KIP-320).
+    /// Returns the leader epoch. Fails if this replica is not the leader, or if the client specified a
+    /// different epoch (KIP-320).
     fn fence(&self, believed: Option<LeaderEpoch>) -> Result<LeaderEpoch, ErrorCode> {
         let leader_epoch = self.leader()?.leader_epoch;
         fence(believed, leader_epoch)?;
         Ok(leader_epoch)
     }
 
-    /// What a follower may be given, or what it is to be answered instead. Order: fence, then divergence, then range;
-    /// only then does its progress count. A leader that followed a moment ago may still append what others
-    /// have: they are within the range. Told to cut it, they would lack what they are counted for a moment later.
+    /// Returns the range that a follower's fetch may read, or the outcome to reply with instead.
+    ///
+    /// Checks the leader epoch first, then divergence, then the offset range. The follower's progress counts
+    /// only if all checks pass. A new leader may still be appending batches that it fetched as a follower, so
+    /// offsets up to the end of these appends are in range. Otherwise other followers would truncate records
+    /// that the leader counts as replicated a moment later.
     pub fn follower_bounds(&self, fetch: &FollowerFetch) -> Result<FetchBounds, FetchOutcome> {
         let leader = self.leader().map_err(FetchOutcome::refused)?;
         let FollowerFetch { broker, position, .. } = *fetch;
@@ -322,7 +338,7 @@ impl Replica {
             return Err(FetchOutcome::refused(code));
         }
         if broker == self.broker || !leader.replicas().contains(&broker) {
-            // it may know of a newer registration than this leader
+            // The follower may have newer partition metadata than this leader.
             return Err(FetchOutcome::refused(ErrorCode::UnknownLeaderEpoch));
         }
         let (log_start, log_end) = (self.log.start, self.log.end);
@@ -353,22 +369,23 @@ impl Replica {
         self.around_damage(position.offset, bounds).map_err(FetchOutcome::refused)
     }
 
-    /// Whether a follower's empty log starts behind this one, and is to start over. No epoch shows whether its start belongs to
-    /// another history, from before the cut of a mirror or an unclean election. The records below would then be missing.
+    /// Whether a follower's empty log starts after the leader's log start and must be reset. An empty log has
+    /// no epoch to reveal whether its start comes from a different history, from before a mirror's truncation
+    /// or an unclean election. In that case the follower would lack the records below its start.
     fn skips_records(&self, leader: &LeaderState, fetch: &FollowerFetch) -> bool {
         let position = fetch.position;
         let is_empty = position.last_epoch == LeaderEpoch::NONE && position.log_start == position.offset;
         if !is_empty || position.offset <= self.log.start {
             return false;
         }
-        // An earlier leader may have deleted more than this one knows. A replica that went back behind that, and were elected
-        // before it had caught up, would give out committed offsets again.
+        // An earlier leader may have deleted more than this leader knows. A replica that moved back below that
+        // offset and was elected before it caught up would assign committed offsets again.
         let may_be_deleted = position.offset <= self.high_watermark.max(leader.epoch_start);
         !(may_be_deleted && leader.may_be_elected(fetch.broker))
     }
 
-    /// Who may serve a consumer that stands at `offset`, with the end that each has: the leader and the members of the
-    /// ISR that have that offset (KIP-392). Empty on a follower.
+    /// Returns the replicas that may serve a consumer at `offset`, each with its log end offset: the leader,
+    /// and the ISR members that have that offset (KIP-392). The list is empty on a follower.
     pub fn read_replicas(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let mut serving = vec![(self.broker, self.log.end)];

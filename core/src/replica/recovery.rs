@@ -1,4 +1,4 @@
-//! Rebuilds the state of a replica from its log, batch by batch.
+//! Rebuilds a replica's log end offset, epoch index and producer state from the batch headers in its log.
 
 use super::epochs::Epochs;
 use super::producers::Producers;
@@ -6,37 +6,37 @@ use crate::batch::{BatchHeader, Content};
 use crate::ids::Offset;
 use crate::planted;
 
-/// A batch of the log that cannot stand where it stands.
+/// The error for a batch whose offsets or leader epoch are invalid at its position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("batch at offset {base_offset}: {fault}")]
 pub struct CorruptLog {
-    /// The batch's base offset.
+    /// The base offset of the invalid batch.
     pub base_offset: Offset,
-    /// What is wrong.
+    /// A description of the inconsistency.
     pub fault: &'static str,
 }
 
-/// A log as found at start, and what was derived from it.
+/// The offsets, epoch index and producer state recovered from a log, from which a replica is created.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The first offset that is kept.
+    /// The log start offset: the first retained offset.
     pub log_start: Offset,
-    /// The offset behind the last batch.
+    /// The log end offset: the offset after the last batch.
     pub log_end: Offset,
-    /// The end of what is known to be flushed.
+    /// The offset up to which the log is known to be flushed.
     pub flushed: Offset,
-    /// The last checkpoint of the high watermark; may lag, and is taken as a lower bound only.
+    /// The last checkpointed high watermark. It may be outdated, so it is only a lower bound.
     pub high_watermark: Offset,
-    /// The epoch index of the whole log.
+    /// The leader epoch index of the entire log.
     pub epochs: Epochs,
-    /// The producers as of the log's end.
+    /// The producer state as of the log end.
     pub producers: Producers,
 }
 
-/// Reads a log's batches in order.
+/// Rebuilds a replica's state from the batches of its log, which the caller passes in order.
 ///
-/// The epoch index needs every batch, or the part of it that was checkpointed; the producer state needs those
-/// behind its snapshot. Both may be given more than they need.
+/// The epoch index needs every batch after its checkpoint, and the producer state needs every batch after its
+/// snapshot. Passing earlier batches as well is harmless.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
     log_start: Offset,
@@ -47,14 +47,15 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Begins at the start of a log without any checkpoint.
+    /// Starts a recovery at the log start offset, without a checkpoint.
     pub fn from_log_start(log_start: Offset) -> Self {
         Self { log_start, log_end: log_start, producers_end: log_start, ..Self::default() }
     }
 
-    /// Begins behind a checkpoint: an epoch index and a producer state that both cover the log before `at`.
+    /// Starts a recovery from a checkpoint, whose epoch index covers the log before `checkpoint_end`.
     ///
-    /// A snapshot of producers that is older than `at` is legal; the batches between are then to be observed, too.
+    /// `producers` is the producer state and the offset up to which it is valid. If that offset is below
+    /// `checkpoint_end`, the caller must also pass the batches in between.
     pub fn from_checkpoint(
         log_start: Offset,
         at: Offset,
@@ -65,13 +66,14 @@ impl Recovery {
         Self { log_start, log_end: at.max(log_start), epochs, producers, producers_end }
     }
 
-    /// Takes the next batch of the log.
+    /// Applies the next batch of the log. Fails if its offsets or leader epoch are inconsistent with the
+    /// preceding batches.
     pub fn observe(&mut self, batch: &BatchHeader, content: Content) -> Result<(), CorruptLog> {
         let corrupt = |fault| Err(CorruptLog { base_offset: batch.base_offset, fault });
         if batch.last_offset_delta < 0 {
             return corrupt("its last offset lies before its first");
         }
-        // records may have been deleted up to the middle of the first batch (KIP-107)
+        // Records may have been deleted up to the middle of the first batch (KIP-107).
         let is_cut_by_start = batch.base_offset < self.log_start && self.log_end == self.log_start;
         let is_cut_by_start = planted!(LogStartInsideBatch, false, is_cut_by_start);
         if batch.base_offset >= self.log_end || is_cut_by_start {
@@ -79,7 +81,7 @@ impl Recovery {
         } else if batch.next_offset() > self.log_end {
             return corrupt("it overlaps the batch before");
         }
-        // an index that covers this batch already is not contradicted by it
+        // The checkpointed epoch index may already cover this batch, which is not an inconsistency.
         let is_indexed = self.epochs.epoch_of(batch.base_offset) == Some(batch.leader_epoch);
         if !is_indexed && !self.epochs.assign(batch.leader_epoch, batch.base_offset.max(self.log_start)) {
             return corrupt("its leader epoch is older than that of the batch before");
@@ -91,12 +93,13 @@ impl Recovery {
         Ok(())
     }
 
-    /// The log's end, as far as it was observed.
+    /// Returns the log end offset according to the checkpoint and the batches observed so far.
     pub const fn log_end(&self) -> Offset {
         self.log_end
     }
 
-    /// What a replica starts from. `high_watermark` is the checkpoint, `flushed` what the log knows to be safe.
+    /// Completes the recovery and returns the state from which a replica starts. `flushed` is the offset up to
+    /// which the log is known to be durable, and `high_watermark` is the checkpointed value.
     pub fn finish(self, flushed: Offset, high_watermark: Offset) -> Recovered {
         let Self { log_start, log_end, mut epochs, mut producers, .. } = self;
         producers.aborted_mut().truncate_start(log_start);
@@ -128,7 +131,7 @@ mod tests {
         let recovered = recovery.finish(Offset(0), Offset(2));
         assert_eq!((recovered.log_start, recovered.log_end), (Offset(2), Offset(6)));
         let (_, producer) = recovered.producers.iter().next().expect("the producer is known");
-        assert_eq!(producer.batches.len(), 2, "the cut batch may be sent again, too");
+        assert_eq!(producer.batches.len(), 2, "the partly deleted batch may also be retried");
     }
 
     #[test]

@@ -1,19 +1,21 @@
-//! The leader's side of one follower's session: which partitions have news for it, and when it gets a reply.
+//! The leader's side of one follower's fetch session: tracks which partitions have updates, and decides when to
+//! reply.
 //!
-//! It is not a machine of its own: the shell reads the partitions between its steps.
+//! The session is not a self-contained state machine: the shell reads the partitions between these calls.
 //!
 //! ```text
-//!  begin(fetch) --> positions that moved are new to their partitions
-//!  take_dirty   --> read each: Input::FollowerFetched if its position is new; nothing to read? Input::WatchReplica
-//!  found        --> gathers what there is in a [`Look`]; a position is new until its partition has taken it
-//!  weigh        --> records at once, a mere high watermark after a moment, nothing at all after the longest wait
-//!  hold         --> over a quota, or not in memory: read again later, and not before
+//!  accept_fetch: marks each changed position as new
+//!  take_dirty: read each: Input::FollowerFetched for a new position; Input::WatchReplica if no data
+//!  record_update: collects results in a SessionScan; a position stays new until its partition records it
+//!  finish_scan: reply at once with records, after a linger with only offsets, or empty at the deadline
+//!  throttle: over a quota: read the partition again after the throttle time
 //! ```
 //!
-//! Partitions change while the session looks at them, one after the other and some of them twice: who refused a position in
-//! the first look may take it in the second.
+//! Partitions can change during a scan, which visits them one at a time and may be repeated. A partition that
+//! rejected a position in the first scan may accept it in the second.
 //!
-//! A session of idle partitions costs their memory and one empty reply per [`SessionConfig::wait_max`].
+//! A session whose partitions are idle costs only memory and one empty reply per
+//! [`ReplicaSessionConfig::wait_max`].
 
 use super::look::{Dirty, Look, Told, Weighed};
 use super::message::{FetchOutcome, FetchPosition, PartitionAnswer, ReplicaFetch};
@@ -26,39 +28,44 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use std::time::Duration;
 
-/// How long a session holds replies back.
+/// The time and size limits for a leader's replies in a follower's fetch session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionConfig {
-    /// The longest that a fetch waits (`replica.fetch.wait.max.ms`).
+    /// The maximum time for which a fetch stays pending (`replica.fetch.wait.max.ms`).
     pub wait_max: Duration,
-    /// How long a high watermark waits for records to travel with.
+    /// How long the leader delays a reply that has only a new high watermark or log start, in case records
+    /// arrive to send with it.
     pub offsets_linger: Duration,
-    /// The most bytes of one partition in a reply (`replica.fetch.max.bytes`).
+    /// The maximum bytes per partition in a reply (`replica.fetch.max.bytes`).
     pub partition_bytes_max: i32,
-    /// The most bytes of a reply, but for one batch (`replica.fetch.response.max.bytes`).
+    /// The maximum bytes in a reply (`replica.fetch.response.max.bytes`). A single batch may exceed it.
     pub response_bytes_max: i32,
 }
 
-/// A fetch was refused: the follower is to open another session.
+/// The reason why a leader rejects a follower's fetch at the session level. The follower must open a new
+/// session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionRefusal {
-    /// The session is not open, or the fetch is not its next.
+    /// The session is not open, or the fetch does not have the next sequence number.
     Unknown,
-    /// It comes from an older life of the broker, or an older session of this one: not worth an answer.
+    /// The fetch comes from an older incarnation of the broker or from an older session. The leader sends no
+    /// reply.
     Stale,
-    /// Too many partitions.
+    /// The session would exceed the maximum number of partitions.
     TooLarge,
 }
 
+/// A follower's fetch that the leader has not replied to yet.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     sequence: u64,
     until: Instant,
-    /// Since when there are offsets to be told.
+    /// The time at which a scan first found a new high watermark or log start to report. The linger counts from
+    /// here.
     offsets_since: Option<Instant>,
 }
 
-/// See the [module](self).
+/// The leader's state for one follower's fetch session; see the [module](self).
 #[derive(Debug)]
 pub struct ReplicaSession {
     config: SessionConfig,
@@ -66,24 +73,26 @@ pub struct ReplicaSession {
     session: u64,
     sequence: u64,
     set: FetchSet,
-    /// What the follower vouches for where that is less than its log end (`highwater.acks.durable`).
+    /// The offset that the follower has acknowledged, for each partition where it is below the follower's log
+    /// end (`highwater.acks.durable`).
     vouched: SortedMap<TopicPartition, Offset>,
-    /// Partitions that have not taken the position that the follower told last.
+    /// The partitions whose leader replica has not yet recorded the follower's latest position.
     fresh: SortedSet<TopicPartition>,
     waiting: Option<Waiting>,
-    /// Earlier looks found offsets that wait to be told.
+    /// Whether earlier scans found new offsets that have not been sent to the follower yet.
     are_offsets_left: bool,
-    /// The next look is the second one: a reply follows it whatever it finds.
+    /// Whether the next scan is the second scan for a reply, after which the session replies regardless of the
+    /// result.
     is_looking_again: bool,
-    /// Partitions that are over a quota, and from when on they may be read again.
+    /// The slots of the partitions that exceed a replication quota. They are read again at `throttled_until`.
     held: Vec<Slot>,
     held_until: Option<Instant>,
-    /// Watches to be removed.
+    /// The slots of partitions that have left the session, whose watches the shell must remove.
     released: Vec<Slot>,
 }
 
 impl ReplicaSession {
-    /// A session that is not open yet.
+    /// Creates a session, which the follower's first fetch will open.
     pub fn new(config: SessionConfig) -> Self {
         let broker_epoch = BrokerEpoch(i64::MIN);
         Self {
@@ -103,38 +112,41 @@ impl ReplicaSession {
         }
     }
 
-    /// Puts other settings in force.
+    /// Replaces the session's time and size limits.
     pub fn configure(&mut self, config: SessionConfig) {
         self.config = config;
     }
 
-    /// The follower's registration.
+    /// Returns the follower's broker epoch.
     pub const fn broker_epoch(&self) -> BrokerEpoch {
         self.broker_epoch
     }
 
-    /// How many partitions the follower follows here.
+    /// Returns the number of partitions in the session.
     pub fn partitions(&self) -> usize {
         self.set.len()
     }
 
-    /// The most bytes of one partition in a reply.
+    /// Returns the maximum bytes per partition in a reply.
     pub(crate) const fn partition_bytes_max(&self) -> i32 {
         self.config.partition_bytes_max
     }
 
-    /// The most bytes of a reply.
+    /// Returns the maximum bytes in a reply.
     pub(crate) const fn response_bytes_max(&self) -> i32 {
         self.config.response_bytes_max
     }
 
-    /// The session and number of the fetch that waits.
+    /// Returns the session id and sequence number of the pending fetch, if there is one.
     pub fn waiting(&self) -> Option<(u64, u64)> {
         self.waiting.map(|waiting| (self.session, waiting.sequence))
     }
 
-    /// Takes a fetch; it waits from here on. If another one of the session waited, its number: it is to be replied to
-    /// without answers, so that the follower can tell a reply that is lost from one that was never to come.
+    /// Applies a follower's fetch to the session and makes it the pending fetch.
+    ///
+    /// If it replaces a pending fetch of the same session, returns that fetch's sequence number. The caller
+    /// must send an empty reply for it, so that the follower can distinguish a replaced fetch from a lost
+    /// reply.
     pub fn begin(&mut self, now: Instant, fetch: &ReplicaFetch) -> Result<Option<u64>, SessionRefusal> {
         let life = (fetch.broker_epoch, fetch.session);
         let known = (self.broker_epoch, self.session);
@@ -184,7 +196,8 @@ impl ReplicaSession {
         self.released.extend(slot);
     }
 
-    /// The places whose watches are to be removed: their partitions are not followed here any more.
+    /// Removes and returns the slots of partitions that have left the session. The caller must remove their
+    /// watches.
     pub(crate) fn take_released(&mut self) -> Vec<Slot> {
         std::mem::take(&mut self.released)
     }
@@ -201,8 +214,9 @@ impl ReplicaSession {
         }
     }
 
-    /// A partition has more, which the follower is not to have before `until` (KIP-73). It is looked at again then; its
-    /// offsets are told meanwhile.
+    /// Withholds a partition's records from the follower until `until`, because of a replication quota
+    /// (KIP-73). The session reads the partition again at that time, and still reports its offsets in the
+    /// meantime.
     pub fn hold(&mut self, slot: Slot, until: Instant) {
         if self.set.arm(slot) {
             self.held.push(slot);
@@ -210,7 +224,7 @@ impl ReplicaSession {
         self.held_until = Some(self.held_until.map_or(until, |at| at.min(until)));
     }
 
-    /// A partition is not held any more: what it has from here on is to be watched for.
+    /// Ends the throttling of a partition and marks it dirty, so that the next read sets a watch on it.
     pub fn unhold(&mut self, slot: Slot) {
         if let Some(at) = self.held.iter().position(|held| *held == slot) {
             self.held.swap_remove(at);
@@ -218,14 +232,14 @@ impl ReplicaSession {
         }
     }
 
-    /// Lets go of all that is held: the quota is another.
+    /// Ends the throttling of all partitions. Called when the replication quota changes.
     pub(crate) fn release_all_held(&mut self) {
         if let Some(until) = self.held_until {
             self.release_held(until);
         }
     }
 
-    /// Lets go of what was held for long enough.
+    /// Ends the throttling of all partitions once the earliest throttle time has expired.
     pub(crate) fn release_held(&mut self, now: Instant) {
         if self.held_until.is_some_and(|until| until <= now) {
             self.held_until = None;
@@ -235,7 +249,7 @@ impl ReplicaSession {
         }
     }
 
-    /// The partitions worth reading, those fed longest ago first.
+    /// Takes the partitions that may have updates, starting with those that received records least recently.
     pub fn take_dirty(&mut self) -> Vec<Dirty> {
         let dirty = self.set.take_dirty().into_iter();
         let named = dirty.map(|(slot, wanted)| {
@@ -248,10 +262,12 @@ impl ReplicaSession {
         named.collect()
     }
 
-    /// Notes what a partition has for the follower, and with it what the shell needs to send that.
+    /// Adds the result of reading one partition to `scan`, unless the result contains nothing new for the
+    /// follower.
     ///
-    /// Only whoever answers with data has taken the position. A partition that refuses is not led here yet, perhaps, and is
-    /// to hear of it when it is: an idle follower does not tell it again.
+    /// Only a `Data` outcome means that the partition has recorded the follower's position. A partition that
+    /// rejects the fetch may not be led by this broker yet. Its position stays new, because an idle follower
+    /// does not send it again.
     pub fn found<T>(&mut self, look: &mut Look<T>, told: Told<T>) {
         let Told { slot, answer, is_cut, .. } = told;
         let has_taken = matches!(answer.outcome, FetchOutcome::Data { .. });
@@ -271,7 +287,7 @@ impl ReplicaSession {
         look.told.push(told);
     }
 
-    /// Decides what follows from a look over all dirty partitions.
+    /// Decides, after a scan of all dirty partitions, whether to wait, scan again or reply.
     pub(crate) fn weigh<T>(&mut self, now: Instant, look: Look<T>) -> Weighed<T> {
         if std::mem::take(&mut self.is_looking_again) {
             return Weighed::Reply(look.told);
@@ -291,35 +307,38 @@ impl ReplicaSession {
         Weighed::Reply(look.told)
     }
 
-    /// Makes what was read and not answered worth reading again: a reply is about to leave, or had no room for it.
+    /// Marks the partitions that were read but not included in a reply as dirty again. Called before a rescan,
+    /// and when a reply was full.
     pub(crate) fn retake(&mut self) {
         self.set.restart();
     }
 
-    /// Whether a watch is set on the partition.
+    /// Whether a watch is set on the partition in `slot`.
     pub(crate) fn is_armed(&self, slot: Slot) -> bool {
         self.set.is_armed(slot)
     }
 
-    /// A watch was set on the partition.
+    /// Records that a watch was set on the partition in `slot`.
     pub fn arm(&mut self, slot: Slot) {
         self.set.arm(slot);
     }
 
-    /// A watch has fired, or the device has answered. What was held is read again now, and maybe held anew.
+    /// Marks a partition dirty after its watch has fired or its disk read has completed. A throttled partition
+    /// is also read again, and may be throttled again.
     pub fn wake(&mut self, slot: Slot) {
         self.held.retain(|held| *held != slot);
         self.set.wake(slot);
     }
 
-    /// There are offsets to be told, which wait a moment for company.
+    /// Starts the linger period, unless it is already running, during which new offsets wait for records to
+    /// share a reply with.
     fn offsets_moved(&mut self, now: Instant) {
         if let Some(waiting) = &mut self.waiting {
             waiting.offsets_since.get_or_insert(now);
         }
     }
 
-    /// Whether the waiting fetch is to be replied to even without records.
+    /// Whether the pending fetch must receive a reply now, even without records.
     pub fn is_due(&self, now: Instant) -> bool {
         self.reply_at().is_some_and(|at| at <= now)
     }
@@ -330,15 +349,17 @@ impl ReplicaSession {
         Some(offsets.map_or(waiting.until, |at| at.min(waiting.until)))
     }
 
-    /// When the waiting fetch is to be replied to even without records, or when something held may be read.
+    /// Returns the time at which the pending fetch is due or a throttled partition may be read again, whichever
+    /// is earlier. Returns `None` if no fetch is pending.
     pub fn next_timeout(&self) -> Option<Instant> {
         let reply_at = self.reply_at()?;
         Some(self.held_until.map_or(reply_at, |until| until.min(reply_at)))
     }
 
-    /// Whether an answer has something that the follower was not told. Notes it as told.
+    /// Records a partition's reply as sent. Returns whether the reply contains anything new for the follower.
     ///
-    /// A partition whose fetch was not good leaves the session: the follower names it again, from where it then stands.
+    /// Any outcome other than `Data` removes the partition from the session. The follower adds it again with
+    /// its new position.
     pub fn answer(&mut self, slot: Slot, answer: &PartitionAnswer, is_cut: bool) -> bool {
         let FetchOutcome::Data { high_watermark, log_start, bytes } = answer.outcome else {
             self.forget(answer.partition);
@@ -348,20 +369,20 @@ impl ReplicaSession {
         self.set.answer(slot, Answer { bytes, is_cut, is_urgent: false, high_watermark, log_start })
     }
 
-    /// Whether an answer without records would have something new; if not, there is nothing to answer now.
+    /// Whether the high watermark or log start differs from the values last sent to the follower for this slot.
     fn has_news(&self, slot: Slot, high_watermark: Offset, log_start: Offset) -> bool {
         self.set.told(slot) != Some((high_watermark, log_start))
     }
 
-    /// The reply has left.
+    /// Clears the pending fetch after its reply has been sent.
     pub fn replied(&mut self) {
         self.waiting = None;
     }
 
-    /// Panics if the session contradicts itself.
+    /// Panics if the session's state is inconsistent.
     pub fn assert_invariants(&self) {
         self.set.assert_invariants();
-        assert!(self.fresh.len() <= self.set.len(), "only partitions that are followed have new positions");
+        assert!(self.fresh.len() <= self.set.len(), "only partitions in the session have new positions");
     }
 }
 
@@ -374,16 +395,16 @@ fn partition_of(wanted: &FetchPartition) -> TopicPartition {
 
 fn position_of(wanted: &FetchPartition) -> FetchPosition {
     FetchPosition {
-        leader_epoch: wanted.current_leader_epoch.expect("a replica names its epoch"),
+        leader_epoch: wanted.current_leader_epoch.expect("a replica's fetch has a leader epoch"),
         offset: wanted.fetch_offset,
         safe_end: wanted.fetch_offset,
-        last_epoch: wanted.last_fetched_epoch.expect("a replica names its last epoch"),
+        last_epoch: wanted.last_fetched_epoch.expect("a replica's fetch has a last fetched epoch"),
         log_start: wanted.log_start_offset,
     }
 }
 
 impl SessionRefusal {
-    /// Kafka's word for it, for logs.
+    /// Returns the Kafka error code that corresponds to this rejection, for log messages.
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Unknown => ErrorCode::FetchSessionIdNotFound,
@@ -465,32 +486,32 @@ mod tests {
         session.begin(ms(0), &fetch(0, &[0, 1])).unwrap();
         let taken = session.take_dirty();
         let slot = |index| {
-            taken.iter().find(|dirty| dirty.partition == partition(index)).expect("it was taken").slot
+            taken.iter().find(|dirty| dirty.partition == partition(index)).expect("the partition was dirty").slot
         };
         session.hold(slot(0), ms(200));
-        assert!(session.answer(slot(0), &answer(0, 0), false), "its high watermark is news");
+        assert!(session.answer(slot(0), &answer(0, 0), false), "the high watermark is new");
         assert!(session.answer(slot(1), &answer(1, 100), false));
         session.replied();
-        assert_eq!(session.next_timeout(), None, "nobody waits");
+        assert_eq!(session.next_timeout(), None, "no fetch is pending");
         session.begin(ms(10), &fetch(1, &[1])).unwrap();
         session.release_held(ms(10));
         let again: Vec<_> = session.take_dirty().iter().map(|dirty| dirty.partition).collect();
-        assert_eq!(again, [partition(1)], "the other one goes on");
+        assert_eq!(again, [partition(1)], "the unthrottled partition is still read");
         assert_eq!(session.next_timeout(), Some(ms(200)));
-        assert!(!session.is_due(ms(200)), "that is no reason to reply");
+        assert!(!session.is_due(ms(200)), "the end of a throttle does not make a reply due");
         session.release_held(ms(200));
         let again: Vec<_> = session.take_dirty().iter().map(|dirty| dirty.partition).collect();
         assert_eq!(again, [partition(0)]);
         assert_eq!(session.next_timeout(), Some(ms(510)));
         session.hold(slot(0), ms(900));
         session.unhold(slot(0));
-        assert!(!session.is_armed(slot(0)), "what is not held needs a watch");
+        assert!(!session.is_armed(slot(0)), "an unthrottled partition needs a watch");
         session.release_held(ms(900));
         session.hold(slot(0), ms(950));
         session.wake(slot(0));
         session.arm(slot(0));
         session.release_held(ms(950));
-        assert!(session.is_armed(slot(0)), "the watch that was set since is still there");
+        assert!(session.is_armed(slot(0)), "the newer watch is still set");
         session.assert_invariants();
     }
 
@@ -536,7 +557,7 @@ mod tests {
         };
         let data = FetchOutcome::Data { high_watermark: Offset(0), log_start: Offset(0), bytes: 0 };
         let refused = FetchOutcome::refused(ErrorCode::NotLeaderOrFollower);
-        // One partition has offsets to tell, which wait for company.
+        // The first partition has only new offsets, so the reply lingers.
         session.begin(ms(0), &fetch(0, 0)).unwrap();
         let first = session.take_dirty()[0];
         assert!(first.is_new);
@@ -544,7 +565,7 @@ mod tests {
         let mut look = Look::default();
         session.found(&mut look, told(&first, data));
         assert!(matches!(session.weigh(ms(0), look), Weighed::Wait));
-        // Another one is not led here yet when it is asked, and is when it is asked again.
+        // This broker does not lead the second partition during the first scan, but does during the rescan.
         session.begin(ms(1), &fetch(1, 1)).unwrap();
         let second = session.take_dirty()[0];
         let mut look = Look::default();
@@ -552,7 +573,7 @@ mod tests {
         assert!(matches!(session.weigh(ms(1), look), Weighed::LookAgain));
         let again = session.take_dirty();
         let is_new = |index| again.iter().find(|dirty| dirty.partition == partition(index)).unwrap().is_new;
-        assert_eq!((is_new(0), is_new(1)), (false, true), "the leader has not heard of this follower");
+        assert_eq!((is_new(0), is_new(1)), (false, true), "the second partition has not recorded the position");
         let mut look = Look::default();
         again.iter().for_each(|dirty| session.found(&mut look, told(dirty, data)));
         let Weighed::Reply(found) = session.weigh(ms(1), look) else { panic!("a reply is due") };

@@ -1,43 +1,47 @@
-//! The settings of a topic that its replicas follow.
+//! The topic and broker settings that control a replica.
 
 use crate::batch::TimestampType;
 use std::time::Duration;
 
-/// The settings that the replica itself obeys; those of validation are in [`crate::batch::Rules`], those of
-/// retention in [`crate::retention`].
+/// The settings that the replica state machine applies. Validation settings are in [`crate::batch::Rules`], and
+/// retention settings in [`crate::retention`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// `min.insync.replicas`.
+    /// `min.insync.replicas`: the minimum ISR size for committing records and accepting `acks=all` writes.
     pub min_isr: usize,
-    /// `highwater.acks.durable`: the high watermark counts flushed records only, so that acks=all and every
-    /// reader see nothing that a power cut could take back.
+    /// `highwater.acks.durable`: the high watermark counts only flushed records, so a power loss cannot remove
+    /// records that were acknowledged with `acks=all` or read by a consumer.
     pub acks_durable: bool,
-    /// `flush.messages`.
+    /// `flush.messages`: the number of unflushed records that triggers a flush.
     pub flush_messages: i64,
-    /// `flush.ms`; none if it is Kafka's "never".
+    /// `flush.ms`: the maximum time before an appended record is flushed. `None` represents Kafka's "never".
     pub flush_interval: Option<Duration>,
-    /// `message.timestamp.type`.
+    /// `message.timestamp.type`: whether records carry the producer's timestamp or the broker's append time.
     pub timestamp_type: TimestampType,
-    /// `producer.id.expiration.ms`.
+    /// `producer.id.expiration.ms`: how long the state of an idle producer is retained.
     pub producer_expiration_ms: i64,
-    /// `producer.id.expiration.check.interval.ms`.
+    /// `producer.id.expiration.check.interval.ms`: the interval between checks for expired producers.
     pub producer_check_interval: Duration,
-    /// `replica.lag.time.max.ms`: a follower that lacked something for longer leaves the ISR.
+    /// `replica.lag.time.max.ms`: a follower that lags for longer than this is removed from the ISR.
     pub lag_max: Duration,
-    /// Whether `cleanup.policy` has `delete`, so that records may be deleted by request.
+    /// Whether `cleanup.policy` includes `delete`, which permits DeleteRecords requests.
     pub deletes: bool,
-    /// `remote.storage.enable` of a topic that is not compacted: old records are to leave the disk for the object store.
+    /// Whether old records move from the local disk to the object store: `remote.storage.enable` is set and the
+    /// topic is not compacted.
     pub tiers: bool,
-    /// What the partition's backup is to a replica that is elected with less.
+    /// The condition under which a newly elected replica restores records from the partition's backup before it
+    /// leads.
     pub backup: BackupUse,
-    /// The topic is a mirror, and not promoted: its batches come from another cluster.
+    /// Whether the topic is a mirror that has not been promoted, so that its batches come from a source
+    /// cluster.
     pub is_mirror: bool,
-    /// `highwater.transaction.aborted.per.read.max`.
+    /// `highwater.transaction.aborted.per.read.max`: the number of aborted transactions after which a
+    /// `read_committed` read ends.
     pub aborted_per_read_max: usize,
 }
 
 impl Default for Settings {
-    /// Kafka's defaults.
+    /// Returns Kafka's default settings.
     fn default() -> Self {
         Self {
             min_isr: 1,
@@ -57,13 +61,15 @@ impl Default for Settings {
     }
 }
 
-/// Whether a replica takes records from its partition's backup before it leads.
+/// The condition under which a newly elected replica restores records from its partition's backup before it
+/// leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupUse {
-    /// No: a mirror's source has the records.
+    /// Do not restore missing records from the backup. Used for mirrors, whose source cluster has the records.
     None,
-    /// If its log is shorter. Compaction removes records, so the epochs of two good logs may differ.
+    /// Restore only if the local log ends before the backup does. Used for compacted topics, where two valid
+    /// logs may have different epochs because compaction removes records.
     IfShorter,
-    /// Also if its log goes on in an epoch that the backup has left behind.
+    /// Restore if the local log ends before the backup does, or if its latest epoch is older than the backup's.
     IfDifferent,
 }

@@ -1,16 +1,19 @@
-//! The part of a replica that follows its partition's pointer into the object store.
+//! The tiered-storage part of a replica: it keeps the local log consistent with the partition's manifest
+//! pointer.
 //!
 //! ```text
-//!  Pointer ──▶ the log agrees with it ──▶ the log starts where the pointer does
-//!     │              └─ Border, DeleteLocal ──▶ uploaded segments leave the disk
-//!     └──────▶ it does not ──▶ Border ──▶ the log starts over at the border      (tiered)
+//!  Pointer ──▶ the log matches it ──▶ the log starts at the pointer's start
+//!     │              └─ producer snapshot, DeleteLocal ──▶ uploaded segments are deleted locally
+//!     └──────▶ it does not ──▶ producer snapshot ──▶ the log is reset to the snapshot's end  (tiered)
 //!                       └────▶ Downloaded ──▶ the log grows to the pointer's end  (restoring, saved)
 //! ```
 //!
-//! The store wins. A replica that was elected, but lacks records of the store or has other ones, leads only once that is mended.
-//! A follower that merely lags copies from its leader for as long as the leader has the records on its disk, and so keeps its own.
+//! The object store is authoritative. An elected replica whose log lacks the store's records or diverges from
+//! them leads only after its log is repaired. A follower that merely lags keeps its log, and fetches from its
+//! leader for as long as the leader has the records on disk.
 //!
-//! The replica never talks to the store. Its uploader asks [`Replica::tier_need`] and brings what is missing.
+//! The replica never accesses the store itself. Its uploader polls [`Replica::tier_need`] and downloads the
+//! missing data.
 
 use super::exchange::CutReason;
 use super::{BackupUse, Effect, Epochs, FollowerState, Leadership, Replica, Role};
@@ -25,26 +28,31 @@ use crate::{guard, planted};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a follower waits for the store before it asks its leader again. The pointer may have changed meanwhile.
+/// How long a follower waits for the object store after an `InStore` reply before it fetches from the leader
+/// again. The manifest pointer may have changed by then.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a replica knows of the store.
+/// A replica's state for tiered storage and backups: the manifest pointer, and the work that waits for the
+/// object store.
 #[derive(Debug)]
 pub(super) struct Tier {
     pointer: Pointer,
-    /// The epochs and producers of what is not on this disk.
+    /// The leader epochs and producer state of the records that are no longer on the local disk.
     border: Option<Arc<Border>>,
-    /// Everything before it was deleted on purpose, whatever an older pointer says.
+    /// The offset below which records were deliberately deleted. It overrides the lower start offset of an
+    /// outdated manifest pointer.
     pub(super) deleted_before: Offset,
-    /// A leadership that waits until the log has what the store has.
+    /// The leadership that this replica was elected to, postponed until its log has caught up with the object
+    /// store.
     pub(super) elected: Option<Leadership>,
-    /// The log is to start over at the store's end.
+    /// Whether the follower must reset its log to the end of the object store.
     skips_ahead: bool,
-    /// The leader no longer has the next offset on its disk, so it is not asked again before this time.
+    /// The time until which the follower pauses fetching, because the leader no longer has the next offset on
+    /// its disk.
     pub(super) asks_again_at: Option<Instant>,
-    /// Everything that the backup can give is in the log.
+    /// Whether all batches that the backup can provide have been downloaded into the log.
     is_downloaded: bool,
-    /// Readers that wait for the store.
+    /// The watch tokens of readers that wait for data from the object store.
     pub(super) watches: SortedSet<Token>,
 }
 
@@ -63,59 +71,65 @@ impl Default for Tier {
     }
 }
 
-/// What a replica needs from the store.
+/// The data that a replica needs its uploader to download from the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TierNeed {
-    /// The border of the pointer's list, as [`super::Input::Border`].
+    /// The producer snapshot of the current manifest, to be delivered as [`super::Input::Border`].
     Border,
-    /// The batches from this offset on, as [`super::Input::Downloaded`].
+    /// The backup's batches starting at this offset, to be delivered as [`super::Input::Downloaded`].
     Batches(Offset),
 }
 
 impl Replica {
-    /// The committed pointer; [`Pointer::NONE`] if the partition has none.
+    /// Returns the committed manifest pointer, or [`Pointer::NONE`] if the partition has none.
     pub const fn pointer(&self) -> &Pointer {
         &self.tier.pointer
     }
 
-    /// The first offset on this disk. Offsets from [`Replica::log_start`] up to here are cold.
+    /// Returns the first offset on the local disk. Offsets from [`Replica::log_start`] up to it are only in the
+    /// object store.
     pub const fn local_start(&self) -> Offset {
         self.log.local_start
     }
 
-    /// The pointer from which an offset is read, if only the store has it.
+    /// Returns the manifest pointer through which to read `offset`, or `None` unless the offset is only in the
+    /// object store.
     pub fn cold_pointer(&self, offset: Offset) -> Option<Pointer> {
         let is_cold = self.log.start <= offset && offset < self.log.local_start;
         is_cold.then_some(self.tier.pointer)
     }
 
-    /// The end of the border that this replica has taken.
+    /// Returns the end offset of the producer snapshot that this replica has loaded from the object store, if
+    /// any.
     pub fn border_end(&self) -> Option<Offset> {
         self.tier.border.as_ref().map(|border| border.end)
     }
 
-    /// Whether it was elected, and waits for the store before it leads.
+    /// Whether the replica was elected leader but must catch up with the object store before it leads.
     pub const fn waits_to_lead(&self) -> bool {
         self.tier.elected.is_some()
     }
 
-    /// Whether it has stopped asking its leader, and waits for the store.
+    /// Whether the follower has paused fetching from its leader to wait for the object store.
     pub(crate) const fn waits_to_follow(&self) -> bool {
         self.tier.asks_again_at.is_some()
     }
 
-    /// The leader has answered that only the store has the next offset.
+    /// Handles the leader's reply that the next offset is only in the object store: pauses fetching and
+    /// schedules a log reset to the store's end.
     pub(super) fn skip_ahead(&mut self, now: Now) {
         self.tier.skips_ahead = true;
         self.tier.asks_again_at = Some(now.mono + REFUSED_PAUSE);
     }
 
-    /// Whether the log has everything that the pointer names, or had it.
+    /// Whether the local log contains all records that the manifest pointer covers, or contained them before
+    /// local deletion.
     pub fn agrees_with_pointer(&self) -> bool {
         self.agrees_at(self.tier.pointer.end, self.tier.pointer.last_epoch)
     }
 
-    /// Two logs that have the same epoch at an offset are equal up to there.
+    /// Whether the local log matches a log that ends at `end` in `last_epoch`. Two logs with the same epoch at
+    /// an offset are equal up to that offset. A local log that starts at or after `end` always matches.
     fn agrees_at(&self, end: Offset, last_epoch: LeaderEpoch) -> bool {
         if self.log.local_start >= end {
             return true;
@@ -123,7 +137,7 @@ impl Replica {
         self.log.next >= end && self.epochs.epoch_of(end.plus(-1)) == Some(last_epoch)
     }
 
-    /// What the uploader has to bring from the store.
+    /// Returns the data that the uploader must download from the object store for this replica, if any.
     pub fn tier_need(&self) -> Option<TierNeed> {
         let pointer = &self.tier.pointer;
         if self.has_ended() || !pointer.has_records() {
@@ -141,8 +155,11 @@ impl Replica {
         }
     }
 
-    /// Whether the log has a cold part whose epochs and producers it does not know. A crash during DeleteRecords leaves it so:
-    /// the disk has the new start, and the pointer has not. As a leader it could not tell a follower where their logs part.
+    /// Whether the log has records in the object store whose epochs and producer state the replica has not
+    /// loaded. As a leader, it could then not report to a follower where their logs diverge.
+    ///
+    /// A crash during DeleteRecords causes this state: the disk has the new log start, but the manifest pointer
+    /// does not.
     pub(super) fn lacks_history(&self) -> bool {
         self.tier.pointer.has_records() && self.log.start < self.log.local_start && self.tier.border.is_none()
     }
@@ -152,7 +169,7 @@ impl Replica {
         has_reason && matches!(self.role, Role::Follower(_))
     }
 
-    /// Whether the log has to get something from the store before this replica may lead.
+    /// Whether the log must catch up with the object store before this replica may lead.
     pub(super) fn must_catch_up(&self) -> bool {
         let pointer = &self.tier.pointer;
         match pointer.kind {
@@ -163,10 +180,12 @@ impl Replica {
         }
     }
 
-    /// Whether the backup has records that this log has lost with a disk, a power cut or an unclean election.
+    /// Whether the backup has records that the local log has lost through a disk failure, a power loss or an
+    /// unclean election.
     fn lacks_saved_records(&self) -> bool {
         let (pointer, epoch) = (&self.tier.pointer, self.epochs.latest());
-        // A log that has gone on in a later epoch was led without its backup, which now follows it.
+        // A log with a later epoch than the backup has continued without it, and the backup must now follow the
+        // log.
         if !pointer.has_records() || self.log.local_start >= pointer.end || epoch > pointer.last_epoch {
             return false;
         }
@@ -177,7 +196,8 @@ impl Replica {
         }
     }
 
-    /// Up to where this log is a prefix of a backup with these epochs (KIP-101, KIP-279).
+    /// Returns the offset up to which the local log is a prefix of the backup with these epochs (KIP-101,
+    /// KIP-279).
     pub fn common_end(&self, theirs: &Epochs) -> Offset {
         let mut end = self.log.next;
         for ours in self.epochs.entries().iter().rev() {
@@ -205,7 +225,8 @@ impl Replica {
         }
     }
 
-    /// The log start that would outlive the loss of all processes. Only the pointer remembers a start before the disk's.
+    /// Returns the log start offset that would survive a crash of all brokers. For a tiered log, only the
+    /// manifest pointer persists a log start below the local start.
     pub(super) fn durable_start(&self) -> Offset {
         let has_two_starts = self.settings.tiers || self.tier.pointer.is_tiered();
         if has_two_starts && !guard!(DeletionWaitsForPointer, self.tier.pointer.start >= self.log.start) {
@@ -225,7 +246,8 @@ impl Replica {
         if let Role::Leader(leader) = &self.role
             && self.must_catch_up()
         {
-            // Another leader has uploaded, so the same metadata end this leadership.
+            // Another leader has uploaded records, so the same metadata update also ends this replica's
+            // leadership.
             let nobody = FollowerState::new(None, leader.leader_epoch, leader.partition_epoch());
             self.stop_leading(nobody, out);
         }
@@ -233,7 +255,8 @@ impl Replica {
         self.advance(out);
     }
 
-    /// Brings the log start and a waiting leadership in line with the pointer. Called when either has changed.
+    /// Aligns the log start with the manifest pointer, and starts a postponed leadership once the log has
+    /// caught up. Called whenever the pointer, the log or the postponed leadership changes.
     pub(super) fn follow_pointer(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.tier.pointer.version == 0 {
             return;
@@ -246,7 +269,7 @@ impl Replica {
             return;
         }
         if !self.must_catch_up() && !self.lacks_history() {
-            let leadership = self.tier.elected.take().expect("a leadership waits");
+            let leadership = self.tier.elected.take().expect("a leadership is pending");
             self.begin_leading(now, leadership, out);
             self.carry_on_leading(now, out);
         } else if self.log.next < self.tier.pointer.start && self.needs_no_border() {
@@ -259,7 +282,8 @@ impl Replica {
         !self.tier.pointer.is_tiered() || !self.tier.pointer.has_records()
     }
 
-    /// The log starts in the store if that reaches up to this disk, and on this disk if not.
+    /// Aligns the log start with the manifest pointer if the object store's records reach the local log, and
+    /// otherwise with the first offset on disk.
     fn place_start(&mut self, out: &mut Outbox<Effect>) {
         let pointer = self.tier.pointer;
         let joins_disk = pointer.is_tiered() && self.log.local_start <= pointer.end;
@@ -271,7 +295,7 @@ impl Replica {
         }
         let start = pointer.start.max(self.tier.deleted_before).min(self.log.local_start);
         if start < self.log.start {
-            // A log that was just opened or emptied knows only where its disk begins.
+            // A log that was just opened or reset knows only its local start offset.
             self.log.start = start;
             self.log.start_kept = self.log.start_kept.min(start);
             self.tier.border = None;
@@ -297,12 +321,13 @@ impl Replica {
         } else if self.wants_store_end() && !self.agrees_with_pointer() && self.is_settled() {
             self.start_over(border.end, CutReason::BehindStore, out);
             self.place_start(out);
-            // It is learnt once the log is empty.
+            // `handle_truncated` merges the snapshot once the reset has completed.
             self.tier.border = Some(border);
         }
     }
 
-    /// Adds the epochs and producers from before this disk to those that its batches gave.
+    /// Merges the producer snapshot's epochs and producer state, which cover the records before the local log,
+    /// into the state derived from local batches.
     pub(super) fn learn_from_border(&mut self) {
         let Some(border) = &self.tier.border else { return };
         self.epochs.prepend(&border.epochs, self.log.local_start);
@@ -310,7 +335,8 @@ impl Replica {
         planted!(BorderHasProducers, (), self.producers.add_older(&border.producers));
     }
 
-    /// The log was emptied: what was known of its history is void.
+    /// Discards the producer snapshot and any pending skip to the store's end. Called when the log is reset,
+    /// which invalidates its history.
     pub(super) fn forget_border(&mut self) {
         self.tier.border = None;
         self.tier.asks_again_at = None;
@@ -360,21 +386,22 @@ impl Replica {
         self.follow_pointer(now, out);
     }
 
-    /// Keeps a leadership for later, and serves nothing meanwhile.
+    /// Defers a leadership until the log has caught up with the object store. The replica is a follower without
+    /// a leader in the meantime.
     pub(super) fn postpone(&mut self, now: Now, leadership: Leadership, out: &mut Outbox<Effect>) {
         self.stop_leading(FollowerState::new(None, leadership.leader_epoch, leadership.partition_epoch), out);
         self.tier.elected = Some(leadership);
         self.follow_pointer(now, out);
     }
 
-    /// Becomes a follower, from any role.
+    /// Changes the replica to the follower role, from any role.
     pub(super) fn stop_leading(&mut self, follower: FollowerState, out: &mut Outbox<Effect>) {
         self.give_up_leadership(ErrorCode::NotLeaderOrFollower, out);
         self.role = Role::Follower(follower);
         self.tier.elected = None;
         self.tier.asks_again_at = None;
         self.tier.is_downloaded = false;
-        // An election in which nothing was written leaves no trace: the index is a function of the log again.
+        // Drop any epoch in which nothing was written, so that the epoch index again depends only on the log.
         self.epochs.truncate_end(self.log.next);
     }
 

@@ -1,4 +1,5 @@
-//! What readers of committed records need to know of transactions that have ended in a partition.
+//! Indexes of a partition's ended transactions, which `read_committed` consumers need to skip aborted records
+//! and to stop at the last stable offset.
 
 use super::EndedTransaction;
 use crate::batch::BatchHeader;
@@ -7,26 +8,28 @@ use crate::planted;
 use crate::sorted::{SortedMap, SortedSet};
 use std::collections::VecDeque;
 
-/// The records of one producer that a reader has to skip.
+/// An aborted transaction: the offset range in which a `read_committed` consumer must skip one producer's
+/// records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aborted {
-    /// Who wrote them.
+    /// The producer that wrote the aborted transaction.
     pub producer_id: ProducerId,
-    /// The offset of the first.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
-    /// The offset of the marker.
+    /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// No transaction that ends later begins before this offset. A search stops here.
+    /// The last stable offset just after the abort. No transaction that ends later starts before this offset,
+    /// so a search of the index can stop early.
     pub stable_offset: Offset,
 }
 
-/// The aborted transactions of a log, in the order of their markers.
+/// The aborted transactions of a log, sorted by the offsets of their markers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AbortedIndex(Vec<Aborted>);
 
 impl From<Vec<Aborted>> for AbortedIndex {
     fn from(entries: Vec<Aborted>) -> Self {
-        assert!(entries.is_sorted_by_key(|entry| entry.last_offset), "markers are in the order of the log");
+        assert!(entries.is_sorted_by_key(|entry| entry.last_offset), "markers are in log order");
         Self(entries)
     }
 }
@@ -40,12 +43,12 @@ impl AbortedIndex {
         self.0.partition_point(|entry| entry.last_offset < offset)
     }
 
-    /// Those whose marker lies at or behind `from`, and before `until`.
+    /// Returns the aborted transactions whose marker is in the offset range `from..until`.
     pub fn marked_within(&self, from: Offset, until: Offset) -> &[Aborted] {
         &self.0[self.position(from)..self.position(until.max(from))]
     }
 
-    /// Those that may have records at or behind `from`, and before `until`.
+    /// Returns the aborted transactions that may have records in the offset range `from..until`.
     pub fn within(&self, from: Offset, until: Offset) -> Vec<Aborted> {
         let mut found = Vec::new();
         for entry in self.0[self.position(from)..].iter().take_while(|_| from < until) {
@@ -57,7 +60,7 @@ impl AbortedIndex {
         found
     }
 
-    /// Where a read from `from` ends at the latest: before the marker that follows `count_max` aborted transactions.
+    /// Returns the end offset for a read of `from..until` that includes at most `count_max` abort markers.
     pub(crate) fn read_end(&self, from: Offset, until: Offset, count_max: usize) -> Offset {
         self.0.get(self.position(from) + count_max).map_or(until, |entry| entry.last_offset.min(until))
     }
@@ -71,12 +74,12 @@ impl AbortedIndex {
     }
 }
 
-/// Aborted transactions by producer, to ask about single batches.
+/// Aborted transactions indexed by producer, to test whether an individual batch was aborted.
 #[derive(Clone, Debug, Default)]
 pub struct AbortedBatches(SortedMap<(ProducerId, Offset), Offset>);
 
 impl AbortedBatches {
-    /// The batches of these transactions.
+    /// Builds the per-producer index from a list of aborted transactions.
     pub fn of(aborted: &[Aborted]) -> Self {
         Self(
             aborted
@@ -86,7 +89,7 @@ impl AbortedBatches {
         )
     }
 
-    /// Whether the batch is one of them.
+    /// Whether the batch belongs to one of the aborted transactions.
     pub fn contains(&self, batch: &BatchHeader) -> bool {
         let is_around = |((id, _), first): (&(ProducerId, Offset), &Offset)| {
             *id == batch.producer_id && *first <= batch.base_offset
@@ -96,8 +99,8 @@ impl AbortedBatches {
     }
 }
 
-/// Transactions whose marker is not committed yet. They still hold the last stable offset, because the next leader may lack
-/// the marker.
+/// The ended transactions whose marker is not yet below the high watermark. They still hold back the last
+/// stable offset, because the next leader may lack the marker.
 #[derive(Debug, Default)]
 pub(super) struct Ending {
     by_marker: VecDeque<EndedTransaction>,
@@ -114,6 +117,7 @@ impl Ending {
         self.first_offsets.first().copied()
     }
 
+    /// Removes the transactions whose marker is below `high_watermark`.
     pub(super) fn commit(&mut self, high_watermark: Offset) {
         while let Some(ended) = self.by_marker.pop_front_if(|ended| ended.last_offset < high_watermark) {
             self.first_offsets.remove(&ended.first_offset);

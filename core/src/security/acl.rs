@@ -1,4 +1,4 @@
-//! One access rule, and the filters that find rules (KIP-11, KIP-290).
+//! Access control rules (ACLs), and the filters with which requests select them (KIP-11, KIP-290).
 
 use super::quoted;
 use highwater_protocol::ErrorCode;
@@ -7,17 +7,18 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
 
-/// Every name, or every host.
+/// The wildcard that matches every resource name or every host in an ACL.
 pub const WILDCARD: &str = "*";
-/// The name of the cluster as a resource.
+/// The resource name of the cluster in ACLs.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// The code with which a filter takes every value.
+/// The wire code in an ACL filter that matches every value of a field.
 const ANY: i8 = 1;
-/// The pattern type of a filter for all rules that apply to a name.
+/// The wire code of the pattern type MATCH, with which a filter selects all ACLs that apply to a resource name.
 const MATCH: i8 = 2;
 const TEXT_BYTES_MAX: usize = 1000;
 
-/// Declares an enum with Kafka's codes and our words. The metadata log has the position of a variant, so new ones go last.
+/// Declares an ACL enum with each variant's Kafka wire code and display name. The metadata log stores a variant
+/// by its index, so add new variants at the end.
 macro_rules! coded {
     ($(#[$meta:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal $word:literal,)* }) => {
         $(#[$meta])*
@@ -28,16 +29,16 @@ macro_rules! coded {
         }
 
         impl $name {
-            /// Every value.
+            /// All variants, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The value of a code in a request.
+            /// Converts a wire code from a request. Fails with a message for the client if the code is unknown.
             pub fn of_code(code: i8) -> Result<Self, String> {
                 let found = Self::ALL.iter().copied().find(|known| *known as i8 == code);
                 found.ok_or_else(|| format!("A rule cannot have the {} {code}.", $what))
             }
 
-            /// The word for it in commands and messages.
+            /// Returns the name of this value in CLI commands and messages.
             pub const fn word(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)*
@@ -48,7 +49,7 @@ macro_rules! coded {
 }
 
 coded! {
-    /// What a request does.
+    /// An operation that an ACL allows or denies.
     Operation, "operation" {
         All = 2 "all",
         Read = 3 "read",
@@ -68,7 +69,7 @@ coded! {
 }
 
 coded! {
-    /// What rules protect.
+    /// The type of resource that an ACL protects.
     ResourceType, "resource type" {
         Topic = 2 "topic",
         Group = 3 "group",
@@ -80,7 +81,7 @@ coded! {
 }
 
 coded! {
-    /// How a rule names resources.
+    /// How an ACL's name matches resource names: literally or as a prefix.
     Pattern, "pattern type" {
         Literal = 3 "literal",
         Prefixed = 4 "prefixed",
@@ -88,7 +89,7 @@ coded! {
 }
 
 coded! {
-    /// What a rule does.
+    /// Whether an ACL allows or denies its operation.
     Permission, "permission type" {
         Deny = 2 "deny",
         Allow = 3 "allow",
@@ -96,7 +97,7 @@ coded! {
 }
 
 impl ResourceType {
-    /// The error for a client that lacks a right.
+    /// Returns the error code for a client that is not authorized to access a resource of this type.
     pub const fn refusal(self) -> ErrorCode {
         match self {
             Self::Topic => ErrorCode::TopicAuthorizationFailed,
@@ -107,7 +108,7 @@ impl ResourceType {
         }
     }
 
-    /// Whether any request needs this right on such a resource.
+    /// Whether `operation` applies to this resource type, meaning that some request requires that permission.
     pub const fn has(self, operation: Operation) -> bool {
         use Operation::*;
         matches!(
@@ -127,20 +128,20 @@ impl ResourceType {
     }
 }
 
-/// One resource, by type and name.
+/// A resource that ACLs can protect, identified by its type and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource<'a>(pub ResourceType, pub &'a str);
 
 impl<'a> Resource<'a> {
-    /// The cluster as a whole.
+    /// The cluster resource, which covers cluster-wide operations.
     pub const CLUSTER: Self = Self(ResourceType::Cluster, CLUSTER_NAME);
 
-    /// A topic.
+    /// Returns the resource for the topic `name`.
     pub const fn topic(name: &'a str) -> Self {
         Self(ResourceType::Topic, name)
     }
 
-    /// A group of any type.
+    /// Returns the resource for the group `id`, which may be a group of any type.
     pub const fn group(id: &'a str) -> Self {
         Self(ResourceType::Group, id)
     }
@@ -155,27 +156,29 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-/// One rule.
+/// An access control rule, which allows or denies an operation on matching resources for a principal and host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Acl {
-    /// What it protects.
+    /// The type of resource that the ACL protects.
     pub resource_type: ResourceType,
-    /// Whether `name` is a whole name or its beginning.
+    /// Whether `name` is a literal resource name or a prefix.
     pub pattern: Pattern,
-    /// The literal [`WILDCARD`] is every name.
+    /// The resource name or prefix. The literal name [`WILDCARD`] matches every resource.
     pub name: String,
-    /// `User:NAME`; `User:*` is everybody.
+    /// The principal to which the ACL applies, as `User:NAME`. `User:*` matches every user.
     pub principal: String,
-    /// An IP address, a network as `ADDRESS/BITS`, or the [`WILDCARD`].
+    /// The client host to which the ACL applies: an IP address, a network as `ADDRESS/BITS`, or the
+    /// [`WILDCARD`].
     pub host: String,
-    /// What is allowed or denied.
+    /// The operation that the ACL allows or denies.
     pub operation: Operation,
-    /// Which of the two.
+    /// Whether the ACL allows or denies the operation.
     pub permission: Permission,
 }
 
 impl Acl {
-    /// The rule that a request describes, or what is wrong with it.
+    /// Converts an entry of a CreateAcls request into an ACL. Fails with a message for the client if the entry
+    /// is invalid.
     pub fn of(creation: AclCreation) -> Result<Self, String> {
         let acl = Self {
             resource_type: ResourceType::of_code(creation.resource_type)?,
@@ -199,7 +202,7 @@ impl Acl {
         }
     }
 
-    /// The rule as a request has it.
+    /// Converts the ACL into an entry of a CreateAcls request.
     pub fn creation(&self) -> AclCreation {
         AclCreation {
             resource_type: self.resource_type as i8,
@@ -212,7 +215,7 @@ impl Acl {
         }
     }
 
-    /// Why the rule is legal, and cannot do what its author meant.
+    /// Returns a warning if the ACL is valid but cannot have the effect that its author probably intended.
     pub fn doubt(&self) -> Option<&'static str> {
         if self.name.ends_with(WILDCARD) && !self.is_for_every_name() {
             Some("* is a wildcard only as a whole literal name, and here it is an ordinary character")
@@ -229,7 +232,7 @@ impl Acl {
         self.pattern == Pattern::Literal && self.name == WILDCARD
     }
 
-    /// Whether it is about a resource of this name.
+    /// Whether the ACL's name and pattern type match the resource name `name`.
     pub fn covers_name(&self, name: &str) -> bool {
         self.is_for_every_name()
             || self.name == name
@@ -242,7 +245,8 @@ impl Acl {
                 .is_some_and(|(address, bits)| (address ^ number(host)).leading_zeros() >= bits)
     }
 
-    /// Only a permission implies others: who is denied reading may still describe.
+    /// Whether the ACL applies to `operation`, directly or by implication. Only allow rules imply other
+    /// operations: a principal that is denied Read may still Describe.
     pub(super) fn covers_operation(&self, operation: Operation) -> bool {
         use Operation::*;
         let is_implied = matches!(
@@ -255,7 +259,7 @@ impl Acl {
     }
 }
 
-/// An address of either family as one of IPv6.
+/// Converts an IP address to its 128 bits as an IPv6 address, mapping IPv4 addresses into IPv6.
 const fn number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
@@ -263,7 +267,8 @@ const fn number(address: IpAddr) -> u128 {
     }
 }
 
-/// The [`number`] of a rule's host, and how many of its bits count.
+/// Parses an ACL's host into its [`address_bits`] and its prefix length in IPv6 terms. Returns `None` if the
+/// host is neither an IP address nor a network.
 fn network(host: &str) -> Option<(u128, u32)> {
     let Some((address, bits)) = host.split_once('/') else { return Some((number(host.parse().ok()?), 128)) };
     let address: IpAddr = address.parse().ok()?;
@@ -286,12 +291,12 @@ impl fmt::Display for Acl {
     }
 }
 
-/// What DescribeAcls and DeleteAcls look for.
+/// A validated filter that selects ACLs for a DescribeAcls or DeleteAcls request.
 #[derive(Clone, Debug)]
 pub struct AclFilter(DeleteAclsFilter);
 
 impl AclFilter {
-    /// The request for all rules.
+    /// Returns a DescribeAcls request that matches all ACLs.
     pub fn everything() -> DescribeAclsRequest {
         DescribeAclsRequest {
             resource_type_filter: ANY,
@@ -302,7 +307,7 @@ impl AclFilter {
         }
     }
 
-    /// The filter of a deletion, or which of its codes is unknown.
+    /// Validates a filter of a DeleteAcls request. Fails with a message that names any unknown wire code.
     pub(crate) fn of_deletion(filter: DeleteAclsFilter) -> Result<Self, String> {
         let given = |code| (code != ANY).then_some(code);
         given(filter.resource_type_filter).map(ResourceType::of_code).transpose()?;
@@ -312,7 +317,7 @@ impl AclFilter {
         Ok(Self(filter))
     }
 
-    /// The same for a question.
+    /// Validates the filter of a DescribeAcls request. Fails with a message that names any unknown wire code.
     pub fn of_question(request: DescribeAclsRequest) -> Result<Self, String> {
         Self::of_deletion(DeleteAclsFilter {
             resource_type_filter: request.resource_type_filter,
@@ -325,7 +330,7 @@ impl AclFilter {
         })
     }
 
-    /// The deletion of exactly one rule.
+    /// Returns a DeleteAcls filter that matches only `acl`.
     pub fn only(acl: &Acl) -> DeleteAclsFilter {
         DeleteAclsFilter {
             resource_type_filter: acl.resource_type as i8,
@@ -338,7 +343,8 @@ impl AclFilter {
         }
     }
 
-    /// The name that every rule has which it finds, if there is one.
+    /// Returns the resource name that every matching ACL must have, or `None` if the filter can match several
+    /// names.
     pub(super) fn exact_name(&self) -> Option<&str> {
         if self.0.pattern_type_filter == MATCH { None } else { self.0.resource_name_filter.as_deref() }
     }
@@ -347,7 +353,7 @@ impl AclFilter {
         self.0.principal_filter.as_deref()
     }
 
-    /// Whether it finds this rule.
+    /// Whether the filter selects `acl`.
     pub fn matches(&self, acl: &Acl) -> bool {
         let filter = &self.0;
         let code = |wanted: i8, found: i8| wanted == ANY || wanted == found;

@@ -1,4 +1,5 @@
-//! Decides by the rules, as Kafka's StandardAuthorizer does (KIP-801).
+//! Authorizes operations against the cluster's ACLs, with the semantics of Kafka's StandardAuthorizer
+//! (KIP-801).
 
 use super::{Acl, AclFilter, NODE, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
 use crate::config::{ConfigMap, parse_boolean};
@@ -9,17 +10,17 @@ use std::net::IpAddr;
 
 type ByName = CowMap<String, CowMap<Acl, ()>>;
 
-/// All rules of a cluster.
+/// All ACLs of a cluster, indexed by resource type, pattern type and resource name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Acls(SortedMap<(ResourceType, Pattern), ByName>);
 
 impl Acls {
-    /// Every rule, in the order of [`Acl`].
+    /// Iterates over all ACLs in the sort order of [`Acl`].
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.0.values().flat_map(CowMap::values).flat_map(CowMap::iter).map(|(acl, ())| acl)
     }
 
-    /// Whether this rule is among them.
+    /// Whether the cluster has exactly this ACL.
     pub fn contains(&self, acl: &Acl) -> bool {
         self.named(acl.resource_type, acl.pattern, &acl.name).is_some_and(|rules| rules.contains_key(acl))
     }
@@ -28,8 +29,8 @@ impl Acls {
         self.0.get(&(kind, pattern))?.get(name)
     }
 
-    /// The rules that a filter may find, in the order of [`Acl`]. A filter with a name needs no scan of all rules, nor, if
-    /// it also has a principal, of all rules of that name.
+    /// Returns a superset of the ACLs that `filter` matches, in the sort order of [`Acl`]. A resource name in
+    /// the filter limits the scan to the ACLs with that name, and a principal narrows it further.
     pub fn candidates<'a>(&'a self, filter: &'a AclFilter) -> Box<dyn Iterator<Item = &'a Acl> + 'a> {
         let Some(name) = filter.exact_name() else { return Box::new(self.iter()) };
         let of_name = self.0.iter().filter_map(move |(kind, by_name)| Some((*kind, by_name.get(name)?)));
@@ -37,7 +38,7 @@ impl Acls {
             return Box::new(of_name.flat_map(|(_, rules)| rules.iter()).map(|(acl, ())| acl));
         };
         Box::new(of_name.flat_map(move |((resource_type, pattern), rules)| {
-            // No rule of this principal sorts before this one.
+            // The smallest possible ACL of this principal, from which the scan starts.
             let first = Acl {
                 resource_type,
                 pattern,
@@ -52,7 +53,7 @@ impl Acls {
         }))
     }
 
-    /// Adds a rule, or removes it.
+    /// Adds `acl` if `is_present` is `true`, and removes it otherwise.
     pub fn set(&mut self, acl: &Acl, is_present: bool) {
         let by_name = self.0.entry((acl.resource_type, acl.pattern)).or_default();
         let mut rules = by_name.remove(&acl.name).unwrap_or_default();
@@ -66,7 +67,7 @@ impl Acls {
         self.0.retain(|_, by_name| !by_name.is_empty());
     }
 
-    /// The rules about a resource, whomever they name.
+    /// Returns the literal, wildcard and prefixed ACLs that apply to a resource, for all principals.
     pub fn of(&self, Resource(kind, name): Resource<'_>) -> impl Iterator<Item = &Acl> {
         let literal =
             [name, WILDCARD].into_iter().filter_map(move |name| self.named(kind, Pattern::Literal, name));
@@ -81,12 +82,12 @@ impl Acls {
     }
 }
 
-/// Who asks.
+/// The principal and host of the client whose request is being authorized.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// `User:NAME`
+    /// The client's principal, as `User:NAME`.
     pub principal: &'a str,
-    /// From where.
+    /// The client's IP address.
     pub host: IpAddr,
 }
 
@@ -98,21 +99,21 @@ impl Subject<'_> {
     }
 }
 
-/// Whether somebody may do something, and why.
+/// The result of an authorization check, with the reason for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
-    /// Allowed by `super.users`.
+    /// Allowed because the principal is listed in `super.users` or is the node itself.
     SuperUser,
-    /// This rule decides.
+    /// Allowed or denied by this ACL.
     Rule(&'a Acl),
-    /// Allowed by `allow.everyone.if.no.acl.found`.
+    /// Allowed because the resource has no ACLs and `allow.everyone.if.no.acl.found` is set.
     Unprotected,
-    /// Denied for lack of a rule.
+    /// Denied because no ACL allows the operation.
     NotAllowed,
 }
 
 impl Decision<'_> {
-    /// Whether the answer is yes.
+    /// Whether the operation is allowed.
     pub fn allows(self) -> bool {
         match self {
             Self::SuperUser | Self::Unprotected => true,
@@ -135,7 +136,8 @@ impl fmt::Display for Decision<'_> {
     }
 }
 
-/// The settings that decide beside the rules.
+/// Authorizes operations by combining the ACLs with the settings `super.users` and
+/// `allow.everyone.if.no.acl.found`.
 #[derive(Clone, Debug, Default)]
 pub struct Authorizer {
     super_users: Vec<String>,
@@ -143,7 +145,8 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// The authorizer of a node with these settings, if they ask for one.
+    /// Creates the authorizer from a node's settings. Returns `None` if `authorizer.class.name` is unset or
+    /// blank, which disables authorization.
     pub fn of(settings: &ConfigMap) -> Option<Self> {
         settings.get("authorizer.class.name").filter(|name| !name.trim().is_empty())?;
         let allows_unprotected =
@@ -154,23 +157,25 @@ impl Authorizer {
         })
     }
 
-    /// The principals in `super.users`. Semicolons separate them, because the names in certificates have commas.
+    /// Returns the principals in `super.users`. They are separated by semicolons, because distinguished names
+    /// in certificates contain commas.
     pub fn super_users(settings: &ConfigMap) -> Vec<String> {
         let names = settings.get("super.users").into_iter().flat_map(|text| text.split(';'));
         names.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
     }
 
-    /// `allow.everyone.if.no.acl.found`
+    /// Whether everyone may access a resource that has no ACLs (`allow.everyone.if.no.acl.found`).
     pub const fn allows_unprotected(&self) -> bool {
         self.allows_unprotected
     }
 
-    /// Whether no rule applies to this principal.
+    /// Whether the principal bypasses all ACLs, because it is a super user or the node itself.
     pub fn is_super_user(&self, principal: &str) -> bool {
         principal == NODE || self.super_users.iter().any(|user| user == principal)
     }
 
-    /// Decides. A rule that denies wins over any that allows.
+    /// Decides whether `subject` may perform `operation` on `resource`. A deny rule takes precedence over all
+    /// allow rules.
     pub fn decide<'a>(
         &self,
         acls: &'a Acls,
@@ -188,9 +193,10 @@ impl Authorizer {
         }
     }
 
-    /// Whether there can be a topic to which somebody may write. Then an idempotent producer needs no other right (KIP-679).
+    /// Whether `subject` may write to at least one possible topic. If so, an idempotent producer needs no
+    /// further permission (KIP-679).
     pub fn allows_writing_somewhere(&self, acls: &Acls, who: Subject<'_>) -> bool {
-        // No topic has a blank in its name, so this stands for the names that no other rule knows.
+        // Topic names cannot contain a space, so this represents any name that no more specific ACL matches.
         const FRESH: &str = " ";
         let allows = |name: &str| self.decide(acls, who, Operation::Write, Resource::topic(name)).allows();
         let mut own = acls

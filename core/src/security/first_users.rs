@@ -1,5 +1,6 @@
-//! The SCRAM users with which a cluster begins, in the syntax of Kafka's `kafka-storage format --add-scram` (KIP-900):
-//! `SCRAM-SHA-512=[name=ada,password=secret]`. Semicolons separate several. No error repeats a password.
+//! Parses and formats the SCRAM users with which a cluster is bootstrapped, in the syntax of Kafka's
+//! `kafka-storage format --add-scram` (KIP-900): `SCRAM-SHA-512=[name=ada,password=secret]`. Entries are
+//! separated by semicolons. Error messages never include a password.
 
 use super::sasl::Mechanism;
 use super::scram::{self, Credential, Hash, ITERATIONS, SALT_BYTES};
@@ -7,33 +8,34 @@ use super::{is_placeholder, jaas};
 use crate::config::ConfigMap;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 
-/// The setting that has them.
+/// The name of the setting that lists the cluster's initial SCRAM users.
 pub const SETTING: &str = "highwater.sasl.first.users";
-/// The controller hashes each password when it is elected.
+/// The maximum number of initial users. It is limited because the controller hashes each password when it is
+/// elected.
 const USERS_MAX: usize = 200;
 const FORM: &str = "the form is SCRAM-SHA-512=[name=NAME,password=PASSWORD]";
 
-/// One password of one user.
+/// An initial SCRAM user of a cluster, with the credential for one mechanism.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstUser {
     /// The user's name.
     pub name: String,
-    /// For which mechanism.
+    /// The hash function of the SCRAM mechanism to which the credential belongs.
     pub hash: Hash,
-    /// What the cluster keeps of the password.
+    /// The salted credential that the cluster stores instead of the password.
     pub credential: Credential,
 }
 
-/// What is wrong with one entry of the list.
+/// The error for an invalid entry in the list of initial SCRAM users.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("user {entry}: {why}")]
 pub struct FirstUserError {
-    /// Counted from 1.
+    /// The position of the invalid entry in the list, counted from 1.
     entry: usize,
     why: String,
 }
 
-/// An entry with a password.
+/// Formats an entry for the list of initial users, with the password in plain text.
 pub fn entry(hash: Hash, name: &str, password: &str) -> String {
     format!(
         "{}=[name={},password={}]",
@@ -44,7 +46,8 @@ pub fn entry(hash: Hash, name: &str, password: &str) -> String {
 }
 
 impl FirstUser {
-    /// An entry from which the password cannot be read, and with which nobody can log in.
+    /// Formats this user as a list entry that contains only the salted credential. The entry neither reveals
+    /// the password nor suffices to authenticate.
     pub fn entry(&self) -> String {
         let credential = postcard::to_allocvec(&self.credential).expect("a credential can be encoded");
         let mechanism = Mechanism::Scram(self.hash).name();
@@ -52,7 +55,7 @@ impl FirstUser {
     }
 }
 
-/// Reads a list. Salts that it does not have follow from `random`.
+/// Parses a list of initial users. For an entry without a salt, derives one from `random` and the user name.
 pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError> {
     let mut users = Vec::new();
     let mut rest = text;
@@ -72,7 +75,8 @@ pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError>
     }
 }
 
-/// The mechanism and fields of the first entry, and the text after it.
+/// Parses the first entry of `text`. Returns its hash function, its fields and the remaining text, or `None` on
+/// a syntax error.
 fn split_entry(text: &str) -> Option<(Hash, ConfigMap, &str)> {
     let (mechanism, mut rest) = text.split_once("=[")?;
     let Ok(Mechanism::Scram(hash)) = Mechanism::of(mechanism.trim()) else { return None };

@@ -1,4 +1,5 @@
-//! Java's JAAS syntax, in which Kafka's users write names and passwords. No error repeats a part of the text.
+//! Parses Java's JAAS syntax, in which Kafka configurations specify user names and passwords. Error messages
+//! never quote the input, because it may contain passwords.
 
 use crate::config::ConfigMap;
 
@@ -11,7 +12,7 @@ enum Token {
 const SIGNS: [char; 4] = ['=', ';', '{', '}'];
 const FORM: &str = "the form is MODULE required NAME=\"VALUE\" ...;";
 
-/// The tokens of a text, each with the place behind it.
+/// Splits JAAS text into tokens, each paired with the byte position just after it.
 fn tokens(text: &str) -> Result<Vec<(Token, usize)>, String> {
     let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
     while let Some(first) = rest.chars().next() {
@@ -37,6 +38,8 @@ fn tokens(text: &str) -> Result<Vec<(Token, usize)>, String> {
     Ok(tokens)
 }
 
+/// Parses a quoted string from `text`, which starts after the opening quote. Returns the unescaped string and
+/// the remaining text, or `None` if the closing quote is missing.
 pub(super) fn unquote(quote: char, text: &str) -> Option<(String, &str)> {
     let (mut word, mut chars) = (String::new(), text.chars());
     loop {
@@ -53,12 +56,12 @@ pub(super) fn unquote(quote: char, text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// A value as it is written in an entry.
+/// Quotes and escapes a value for use in a JAAS entry.
 pub fn quote(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// The options of the entries in `sasl.jaas.config`. The last semicolon may be missing.
+/// Parses the options of all entries in a `sasl.jaas.config` value. The final semicolon is optional.
 pub fn options(text: &str) -> Result<ConfigMap, String> {
     let tokens = Vec::from_iter(tokens(text)?.into_iter().map(|(token, _)| token));
     let mut options = ConfigMap::new();
@@ -79,7 +82,8 @@ pub fn options(text: &str) -> Result<ConfigMap, String> {
     Ok(options)
 }
 
-/// Replaces each `${NAME}` in the words of some entries by a system property of Java, as Java does for a JAAS file.
+/// Replaces each `${NAME}` in JAAS entries with the value of that Java system property, as Java does for a JAAS
+/// file.
 pub fn expand(entries: &str, properties: &ConfigMap) -> Result<String, String> {
     let mut expanded = Vec::new();
     for (token, _) in tokens(entries)? {
@@ -96,7 +100,7 @@ fn expand_word(mut word: &str, properties: &ConfigMap) -> Result<String, String>
     while let Some((before, opened)) = word.split_once("${")
         && let Some((name, after)) = opened.split_once('}')
     {
-        // The name is not repeated: it may be a part of a password that only looks like a placeholder.
+        // The error omits the name, which may be part of a password that only looks like a placeholder.
         let value = properties
             .get(name)
             .ok_or("it has a placeholder ${NAME}, and KAFKA_OPTS has no -DNAME=VALUE for it")?;
@@ -106,7 +110,8 @@ fn expand_word(mut word: &str, properties: &ConfigMap) -> Result<String, String>
     Ok(expanded + word)
 }
 
-/// The entries of a section in a JAAS file: `NAME { ENTRIES };`.
+/// Returns the entries of the section `NAME { ENTRIES };` in a JAAS file, or `None` if the file has no section
+/// with this name.
 pub fn section<'a>(text: &'a str, name: &str) -> Result<Option<&'a str>, String> {
     let tokens = tokens(text)?;
     let begins = |pair: &[(Token, usize)]| matches!(pair, [(Token::Word(word), _), (Token::Sign('{'), _)] if word == name);

@@ -1,4 +1,5 @@
-//! Who a client is (SASL), and what it may do (ACLs). Nonces and salts come from the caller.
+//! Client authentication (SASL) and authorization (ACLs). This module generates no randomness: the caller
+//! supplies nonces and salts.
 
 mod acl;
 mod authorizer;
@@ -22,12 +23,13 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use subtle::ConstantTimeEq;
 
-/// The principal of a client that has not said who it is.
+/// The principal of an unauthenticated client.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
-/// The principal of a node's own requests. No client can have it, because theirs begin with `User:`.
+/// The principal of a node's internal requests. No client can have it, because client principals start with
+/// `User:`.
 pub const NODE: &str = "Node:highwater";
 
-/// Bytes that `Debug` does not show, and whose comparison does not tell where they differ.
+/// Secret bytes, such as a password or key. `Debug` hides them, and comparison runs in constant time.
 #[derive(Clone, Default, Eq, Serialize, Deserialize)]
 pub struct Secret(pub Vec<u8>);
 
@@ -49,13 +51,14 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Whether a password is nothing but `${NAME}`: a template that nobody has filled, and that anybody can guess.
+/// Whether a password has the form `${NAME}`: an unexpanded template placeholder, which anyone could guess.
 pub fn is_placeholder(password: &str) -> bool {
     let password = password.trim();
     password.starts_with("${") && password.ends_with('}')
 }
 
-/// A client's text for a message: in quotes, without control characters, and not too long.
+/// Formats client-supplied text for a log or error message: quotes it, escapes control characters and truncates
+/// it to 250 bytes.
 pub fn quoted(text: &str) -> String {
     const BYTES_MAX: usize = 250;
     let shown = &text[..text.floor_char_boundary(BYTES_MAX)];

@@ -1,32 +1,37 @@
-//! The broker's side of one login: PLAIN (RFC 4616), SCRAM, or OAUTHBEARER (RFC 7628).
+//! The broker's side of a SASL authentication exchange: PLAIN (RFC 4616), SCRAM, or OAUTHBEARER (RFC 7628).
+//!
+//! The caller creates a [`SaslExchange`] and passes each client message to [`SaslExchange::step`] until
+//! authentication succeeds or fails.
 
 use super::scram::{ClientFirst, Hash, split_header};
 use super::{ListenerSettings, Security, TokenSettings, is_placeholder, jaas};
 use crate::guard;
 use crate::time::Timestamp;
 
-/// What a client hears for a wrong password and for an unknown name.
+/// The error text that a client receives for both a wrong password and an unknown user name, so that it cannot
+/// distinguish them.
 const WRONG: &str = "the user name or the password is wrong";
-/// The longest message that is kept until the next one.
+/// The maximum size of a SCRAM client-first message, which the broker must buffer until the client's next
+/// message.
 const SCRAM_BYTES_MAX: usize = 8 << 10;
 
-/// A way to log in.
+/// A SASL mechanism with which a client can authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
-    /// With a password of the broker's JAAS settings.
+    /// PLAIN: the password is checked against the broker's JAAS settings.
     Plain,
-    /// With a password of the metadata, or a delegation token.
+    /// SCRAM: the client proves a password whose credential is in the cluster metadata, or a delegation token.
     Scram(Hash),
-    /// With a signed token of an identity provider.
+    /// OAUTHBEARER: the client presents a token that an identity provider has signed.
     OAuthBearer,
 }
 
 impl Mechanism {
-    /// All that there are here.
+    /// All supported SASL mechanisms.
     pub const ALL: [Self; 4] =
         [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OAuthBearer];
 
-    /// Its name in settings and requests.
+    /// Returns the mechanism's name as used in settings and requests.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -36,7 +41,7 @@ impl Mechanism {
         }
     }
 
-    /// The one of this name, or which names there are.
+    /// Looks up a mechanism by name, ignoring case. The error message lists the supported names.
     pub fn of(name: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| {
@@ -45,22 +50,24 @@ impl Mechanism {
     }
 }
 
-/// The claim that binds a token to one record key.
+/// The name of the OAuth claim that restricts a token to one record key.
 pub const KEY_CLAIM: &str = "highwater_key";
 
-/// What a valid OAuth token says.
+/// The claims of a validated OAuth token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
-    /// Whose ACLs and quotas apply.
+    /// The user whose ACLs and quotas apply to the token's holder.
     pub user: String,
     /// When the token expires.
     pub expires: Timestamp,
-    /// The only record key that its holder may write and follow.
+    /// The only record key that the token's holder may write and subscribe to, or `None` if the token is not
+    /// bound to a key.
     pub key: Option<String>,
 }
 
 impl Claims {
-    /// Refuses a bound token. For ports that do not look at keys, where it would have all permissions of its user.
+    /// Returns the claims, or an error if the token is bound to a record key. Listeners that do not check
+    /// record keys must call this, because a bound token would have all of its user's permissions there.
     pub fn unbound(self) -> Result<Self, String> {
         match self.key {
             None => Ok(self),
@@ -71,46 +78,47 @@ impl Claims {
     }
 }
 
-/// Checks the tokens of OAUTHBEARER.
+/// Validates the bearer tokens of the OAUTHBEARER mechanism.
 pub trait BearerValidator: std::fmt::Debug + Send + Sync {
-    /// Whether it has got the provider's keys yet. Until then it can judge no token.
+    /// Whether the validator has loaded the identity provider's signing keys. It cannot validate any token
+    /// before that.
     fn has_keys(&self) -> bool;
 
-    /// What a token says, or why it is refused. Does not block.
+    /// Verifies a token and returns its claims, or the reason for rejecting it. Does not block.
     fn verify(&self, token: &str, now: Timestamp) -> Result<Claims, String>;
 
-    /// The user of a token that is not bound to a key, and when it expires.
+    /// Verifies a token and returns its user and expiry time. Rejects a token that is bound to a record key.
     fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
         let claims = self.verify(token, now)?.unbound()?;
         Ok((claims.user, claims.expires))
     }
 }
 
-/// What a login is checked against.
+/// The settings, credentials, time and randomness that the broker needs to process one SASL message.
 #[derive(Clone, Copy, Debug)]
 pub struct Realm<'a> {
-    /// The listener's settings for this mechanism.
+    /// The listener's settings for the SASL mechanism in use.
     pub settings: ListenerSettings<'a>,
-    /// Credentials and tokens.
+    /// The cluster's SCRAM credentials and delegation tokens.
     pub security: &'a Security,
-    /// The listener's check of OAUTHBEARER.
+    /// The listener's validator for OAUTHBEARER tokens, if it has one.
     pub bearers: Option<&'a dyn BearerValidator>,
-    /// The time.
+    /// The current wall-clock time, against which token expiry is checked.
     pub now: Timestamp,
-    /// Random text that was never used.
+    /// A fresh random string, used as the server nonce in SCRAM.
     pub nonce: &'a str,
 }
 
-/// Who has logged in.
+/// The result of a successful SASL authentication: the client's principal and the broker's final message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proven {
-    /// `User:NAME`
+    /// The authenticated principal, as `User:NAME`.
     pub principal: String,
-    /// Whether by a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub is_token: bool,
-    /// When the proof expires.
+    /// The expiry time of the client's delegation token or OAuth token, or `None` for a password.
     pub expires: Option<Timestamp>,
-    /// The last message for the client.
+    /// The broker's final SASL message to the client. It is empty except in SCRAM.
     pub message: String,
 }
 
@@ -120,17 +128,17 @@ impl Proven {
     }
 }
 
-/// Why a login has failed.
+/// The reason why a SASL authentication failed, in one version for the client and one for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// For the client.
+    /// The error text to send to the client, which may omit details.
     pub told: String,
-    /// For the operator.
+    /// The actual cause of the failure, for the operator.
     pub cause: String,
 }
 
 impl Failure {
-    /// A cause that the client may know.
+    /// Creates a failure whose cause is safe to disclose to the client.
     pub fn open(cause: impl Into<String>) -> Self {
         let cause = cause.into();
         Self { told: cause.clone(), cause }
@@ -142,32 +150,38 @@ impl Failure {
     }
 }
 
-/// What follows from a client's message.
+/// The result of successfully processing one SASL message from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The client is to answer this.
+    /// The broker sends this challenge, and the client must respond to it.
     Challenge(String),
-    /// It is logged in.
+    /// Authentication has succeeded, and the exchange is complete.
     Proven(Proven),
 }
 
-/// One login under way.
+/// The broker's state for one SASL authentication in progress.
+///
+/// PLAIN and OAUTHBEARER complete with the client's first message. SCRAM has two states: it responds to the
+/// client-first message with a challenge, and then waits for the client-final message, which completes the
+/// exchange.
 #[derive(Clone, Debug)]
 pub struct Exchange {
-    /// What the client has chosen.
+    /// The SASL mechanism that the client selected.
     pub mechanism: Mechanism,
-    /// Who it claims to be; empty before it has said so.
+    /// The user name that the client claims, or an empty string until the client has sent one.
     pub user: String,
+    /// The SCRAM client-first message and the challenge sent in response, while the broker waits for the
+    /// client-final message.
     challenged: Option<(ClientFirst, String)>,
 }
 
 impl Exchange {
-    /// Before the first message.
+    /// Creates an exchange that waits for the client's first message.
     pub const fn new(mechanism: Mechanism) -> Self {
         Self { mechanism, user: String::new(), challenged: None }
     }
 
-    /// Takes the client's next message.
+    /// Processes the client's next SASL message, and returns either a challenge or the authenticated principal.
     pub fn step(&mut self, realm: Realm<'_>, message: &[u8]) -> Result<Step, Failure> {
         let message = str::from_utf8(message).map_err(|_| self.malformed())?;
         match self.mechanism {
@@ -191,7 +205,7 @@ impl Exchange {
             jaas::options(realm.settings.text("sasl.jaas.config").unwrap_or_default()).unwrap_or_default();
         let is_usable = |known: &&String| !known.is_empty() && !user.is_empty() && !is_placeholder(known);
         let known = options.get(&format!("user_{user}")).filter(is_usable);
-        // Digests have one length, whatever the passwords have.
+        // Compare digests, whose length does not depend on the length of the passwords.
         let digest = |text: &str| Hash::Sha256.digest(text.as_bytes());
         match known.is_some_and(|known| digest(known) == digest(password)) {
             true => Ok(Proven::user(user)),
@@ -206,7 +220,8 @@ impl Exchange {
             None => (ClientFirst::parse(message).ok_or_else(|| self.malformed())?, None),
         };
         self.user.clone_from(&first.user);
-        // Looked up for each message, so that a login cannot outlast the removal of its user.
+        // Look up the credential for each message, so that authentication fails if the user is removed during
+        // the exchange.
         let (credential, proven) = if first.is_token {
             let settings = TokenSettings::of(realm.settings)
                 .ok_or_else(|| Failure::open("this broker has no delegation tokens"))?;

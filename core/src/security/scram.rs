@@ -1,4 +1,5 @@
-//! Both sides of SCRAM (RFC 5802, KIP-84). As in Kafka, a password is its UTF-8 bytes without SASLprep, and there is no channel binding.
+//! The client and server sides of SCRAM (RFC 5802, KIP-84). As in Kafka, passwords are used as UTF-8 bytes
+//! without SASLprep, and channel binding is not supported.
 
 use super::Secret;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
@@ -7,28 +8,28 @@ use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
-/// How often a password may be hashed.
+/// The permitted range of PBKDF2 iteration counts for a SCRAM credential.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
-/// The length of the salts that Kafka's tools make.
+/// The length in bytes of the salts that Kafka's tools generate.
 pub const SALT_BYTES: usize = 25;
-/// The extension with which the user name is the id of a delegation token.
+/// The SCRAM extension that marks the user name as the id of a delegation token.
 const TOKEN_EXTENSION: &str = "tokenauth=true";
 
-/// The hash function of a SCRAM mechanism, with its code in requests.
+/// The hash function of a SCRAM mechanism. The discriminant is the mechanism's code in Kafka requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(i8)]
 pub enum Hash {
-    /// SCRAM-SHA-256
+    /// SHA-256, for the mechanism SCRAM-SHA-256.
     Sha256 = 1,
-    /// SCRAM-SHA-512
+    /// SHA-512, for the mechanism SCRAM-SHA-512.
     Sha512 = 2,
 }
 
 impl Hash {
-    /// Both.
+    /// All supported SCRAM hash functions.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// The one with this code.
+    /// Returns the hash function for a mechanism code in a Kafka request, or `None` if the code is unknown.
     pub fn of_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|hash| *hash as i8 == code)
     }
@@ -40,7 +41,7 @@ impl Hash {
         }
     }
 
-    /// The length of its output.
+    /// Returns the length of the hash function's output in bytes.
     pub fn bytes(self) -> usize {
         self.algorithms().0.digest_algorithm().output_len()
     }
@@ -53,7 +54,7 @@ impl Hash {
         Secret(digest::digest(self.algorithms().0.digest_algorithm(), data).as_ref().to_vec())
     }
 
-    /// What a client sends to set a password.
+    /// Derives SCRAM's salted password with PBKDF2. A client sends this value to set a user's password.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let mut salted = vec![0; self.bytes()];
         pbkdf2::derive(
@@ -67,18 +68,19 @@ impl Hash {
     }
 }
 
-/// What a broker keeps of a password.
+/// The SCRAM credential that a broker stores instead of a password: salt, iteration count, stored key and
+/// server key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
     salt: Vec<u8>,
-    /// How often the password was hashed.
+    /// The number of PBKDF2 iterations with which the password was hashed.
     pub iterations: u32,
     stored_key: Secret,
     server_key: Secret,
 }
 
 impl Credential {
-    /// The credential of a [salted password](Hash::salted_password).
+    /// Derives a credential from a [salted password](Hash::salted_password).
     pub fn new(hash: Hash, salt: Vec<u8>, iterations: u32, salted: &[u8]) -> Self {
         Self {
             salt,
@@ -88,19 +90,20 @@ impl Credential {
         }
     }
 
-    /// The credential of a password, with the usual number of iterations.
+    /// Derives a credential from a password, using the minimum permitted number of iterations.
     pub fn of_password(hash: Hash, password: &Secret, salt: &[u8]) -> Self {
         let iterations = *ITERATIONS.start();
         Self::new(hash, salt.to_vec(), iterations, &hash.salted_password(&password.0, salt, iterations))
     }
 
-    /// Whether it was made of this password.
+    /// Whether this credential was derived from `password`.
     pub(super) fn is_of(&self, hash: Hash, password: &[u8]) -> bool {
         let salted = hash.salted_password(password, &self.salt, self.iterations);
         Self::new(hash, self.salt.clone(), self.iterations, &salted).stored_key == self.stored_key
     }
 
-    /// One that no password fits, in the shape of `like`.
+    /// Creates a fake credential for an unknown user, which no password matches. Its salt format and iteration
+    /// count imitate `template`, so that the challenge does not reveal whether the user exists.
     pub(super) fn decoy(hash: Hash, user: &str, key: &[u8], like: Option<&Self>) -> Self {
         let mut salt = Hash::Sha512.hmac(key, &hash.digest(user.as_bytes()).0);
         salt.truncate(like.map_or(SALT_BYTES, |like| like.salt.len()));
@@ -112,7 +115,8 @@ impl Credential {
         Self { salt, iterations, stored_key: zeroes.clone(), server_key: zeroes }
     }
 
-    /// Makes the proof of a client's key, and the key of a proof.
+    /// XORs `key` with SCRAM's client signature. This turns a client key into a client proof, and a proof back
+    /// into the key.
     fn masked(&self, hash: Hash, transcript: &str, key: &[u8]) -> Vec<u8> {
         hash.hmac(&self.stored_key.0, transcript.as_bytes()).iter().zip(key).map(|(a, b)| a ^ b).collect()
     }
@@ -122,7 +126,7 @@ impl Credential {
     }
 }
 
-/// Refuses a name that no SCRAM user can have.
+/// Checks that `user` is a valid name for a SCRAM user. The error is a message for the client.
 pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
     const BYTES_MAX: usize = 255;
     if !(1..=BYTES_MAX).contains(&user.len()) {
@@ -136,12 +140,13 @@ pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
     }
 }
 
-/// A digit or small letter for each random byte.
+/// Maps each random byte to a digit or a lowercase letter.
 pub fn letters(random: &[u8]) -> String {
     random.iter().filter_map(|byte| char::from_digit(u32::from(byte % 36), 36)).collect()
 }
 
-/// Splits off the header that SCRAM and OAUTHBEARER begin with (RFC 5801). Returns whom the client wants to act as, and the rest.
+/// Splits off the GS2 header with which SCRAM and OAUTHBEARER messages start (RFC 5801). Returns the
+/// authorization id, if any, and the rest of the message, or `None` if the header is malformed.
 pub(super) fn split_header(message: &str) -> Option<(Option<String>, &str)> {
     let (acts_as, rest) = message.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
     let acts_as = if acts_as.is_empty() { "" } else { acts_as.strip_prefix("a=")? };
@@ -153,12 +158,12 @@ fn unescaped(name: &str) -> Option<String> {
     is_legal.then(|| name.replace("=2C", ",").replace("=3D", "="))
 }
 
-/// The first message of a client.
+/// The SCRAM client-first message, from which both client and broker compute the rest of the exchange.
 #[derive(Clone, Debug)]
 pub struct ClientFirst {
-    /// The name of a user, or the id of a token.
+    /// The user name, or the id of a delegation token.
     pub user: String,
-    /// Which of the two.
+    /// Whether `user` is the id of a delegation token rather than a user name.
     pub is_token: bool,
     header: String,
     bare: String,
@@ -166,19 +171,19 @@ pub struct ClientFirst {
 }
 
 impl ClientFirst {
-    /// What a client begins with.
+    /// Creates the message with which a client starts a SCRAM exchange.
     pub fn new(user: &str, is_token: bool, nonce: String) -> Self {
         let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
         let bare = format!("n={},r={nonce}{extension}", user.replace('=', "=3D").replace(',', "=2C"));
         Self { user: user.to_owned(), is_token, header: "n,,".to_owned(), bare, nonce }
     }
 
-    /// As it is sent.
+    /// Returns the client-first message in its wire format.
     pub fn message(&self) -> String {
         format!("{}{}", self.header, self.bare)
     }
 
-    /// Reads one. Unknown extensions are passed over.
+    /// Parses a client-first message, ignoring unknown extensions. Returns `None` if the message is invalid.
     pub fn parse(message: &str) -> Option<Self> {
         let (acts_as, bare) = split_header(message)?;
         let mut fields = bare.split(',');
@@ -190,7 +195,8 @@ impl ClientFirst {
         is_legal.then(|| Self { user, is_token, header, bare: bare.to_owned(), nonce })
     }
 
-    /// The broker's answer.
+    /// Returns the broker's challenge (the server-first message), with the combined nonce, the salt and the
+    /// iteration count.
     pub(crate) fn challenge(&self, credential: &Credential, server_nonce: &str) -> String {
         format!(
             "r={}{server_nonce},s={},i={}",
@@ -200,9 +206,11 @@ impl ClientFirst {
         )
     }
 
-    /// The client's last message, and the answer by which the broker proves itself. `None` for a challenge that is not legal.
+    /// Computes the client's response to `challenge`. Returns the client-final message and the server-final
+    /// message that the broker must send to prove its identity, or `None` if the challenge is invalid.
     pub fn prove(&self, hash: Hash, password: &Secret, challenge: &str) -> Option<(String, String)> {
-        // A broker must neither get a cheap hash of the password nor keep the client busy.
+        // Bound the iteration count, so that a broker can neither obtain a weak hash of the password nor
+        // exhaust the client's CPU.
         const ITERATIONS_TAKEN: RangeInclusive<u32> = *ITERATIONS.start()..=1 << 20;
         let mut fields = challenge.split(',');
         let nonce = fields.next()?.strip_prefix("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
@@ -217,7 +225,8 @@ impl ClientFirst {
         Some((format!("{unproven},p={}", BASE64.encode(proof)), credential.server_final(hash, &transcript)))
     }
 
-    /// The broker's last message, if the client's proves the password.
+    /// Verifies the proof in the client-final message. Returns the server-final message, or `None` if the
+    /// message is malformed or the proof is wrong.
     pub(crate) fn verify(
         &self,
         hash: Hash,
@@ -228,7 +237,7 @@ impl ClientFirst {
         let (unproven, proof) = client_final.rsplit_once(",p=")?;
         let proof = BASE64.decode(proof).ok().filter(|proof| proof.len() == hash.bytes())?;
         let nonce = challenge.split(',').next()?.strip_prefix("r=")?;
-        // librdkafka before 2.6.1 repeats its own nonce in front.
+        // librdkafka before 2.6.1 prepends its own nonce a second time.
         unproven.strip_prefix("c=")?.split(',').nth(1)?.strip_prefix("r=")?.strip_suffix(nonce)?;
         let transcript = format!("{},{challenge},{unproven}", self.bare);
         let key = credential.masked(hash, &transcript, &proof);

@@ -1,20 +1,20 @@
-//! The security settings of one listener (KIP-103).
+//! Resolves and validates the security settings of one listener (KIP-103).
 
 use super::sasl::Mechanism;
 use super::{is_placeholder, jaas};
 use crate::config::{BROKER, ConfigMap, Layers, list, parse_long};
 
-/// What a connection begins with.
+/// A listener's security protocol, which determines whether its connections use TLS, SASL, both or neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SecurityProtocol {
-    /// A handshake of TLS.
+    /// Whether a connection starts with a TLS handshake.
     pub has_tls: bool,
-    /// A login.
+    /// Whether a client must authenticate with SASL.
     pub has_sasl: bool,
 }
 
 impl SecurityProtocol {
-    /// The one that Kafka calls so.
+    /// Parses one of Kafka's protocol names, ignoring case: `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`.
     pub fn of(name: &str) -> Result<Self, String> {
         let (has_sasl, has_tls) = match name.trim().to_ascii_uppercase().as_str() {
             "PLAINTEXT" => (false, false),
@@ -30,7 +30,7 @@ impl SecurityProtocol {
         Ok(Self { has_tls, has_sasl })
     }
 
-    /// The one that a `listener.security.protocol.map` gives a listener.
+    /// Returns the protocol that `map`, a value of `listener.security.protocol.map`, assigns to `listener`.
     pub fn of_listener(map: &str, listener: &str) -> Result<Self, String> {
         let mut pairs = list(map).filter_map(|pair| pair.split_once(':'));
         match pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener)) {
@@ -42,32 +42,33 @@ impl SecurityProtocol {
     }
 }
 
-/// Whether a listener with TLS asks its clients for certificates.
+/// Whether a TLS listener requests or requires client certificates (`ssl.client.auth`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// It does not ask.
+    /// The listener does not request a client certificate.
     None,
-    /// A client without one is `User:ANONYMOUS`.
+    /// The listener requests a certificate. A client without a certificate is treated as `User:ANONYMOUS`.
     Requested,
-    /// A client without one is refused.
+    /// The listener rejects a client that has no certificate.
     Required,
 }
 
-/// Whether a broker setting, with or without a listener before its name, helps to decide who a client or a node is.
-/// Whoever changes it can give itself another user's name.
+/// Whether a broker setting, with or without a listener prefix, affects how clients or nodes authenticate. A
+/// user who can change such a setting can impersonate other users.
 pub fn decides_logins(setting: &str) -> bool {
     let name = BROKER.definition(setting).map_or(setting, |definition| definition.name);
     name.starts_with("ssl.") || name.starts_with("sasl.")
 }
 
-/// Whether a security setting can be made for a single listener.
+/// Whether a security setting can be overridden for an individual listener.
 pub fn is_for_listeners(setting: &str) -> bool {
     ["ssl.", "sasl.", "connections.max.reauth.ms", "connection.failed."]
         .iter()
         .any(|start| setting.starts_with(start))
 }
 
-/// Finds a setting as `listener.name.LISTENER.MECHANISM.NAME`, as `listener.name.LISTENER.NAME`, or as `NAME`.
+/// A view of a node's settings for one listener. A lookup tries `listener.name.LISTENER.MECHANISM.NAME`, then
+/// `listener.name.LISTENER.NAME`, then `NAME`.
 #[derive(Clone, Copy)]
 pub struct ListenerSettings<'a> {
     layers: Layers<'a>,
@@ -82,41 +83,44 @@ impl std::fmt::Debug for ListenerSettings<'_> {
 }
 
 impl<'a> ListenerSettings<'a> {
-    /// The settings of a running broker.
+    /// Creates the view for a listener of a running broker, including dynamic settings.
     pub const fn new(layers: Layers<'a>, listener: &'a str) -> Self {
         Self { layers, listener, mechanism: None }
     }
 
-    /// The settings at the start, or those of a client, whose listener has no name.
+    /// Creates a view of static settings only. Used at broker startup, and by clients, which pass an empty
+    /// listener name.
     pub const fn fixed(fixed: &'a ConfigMap, listener: &'a str) -> Self {
         const NONE: &ConfigMap = &ConfigMap::new();
         Self::new(Layers { dynamic: NONE, dynamic_default: NONE, fixed }, listener)
     }
 
-    /// The same for one mechanism.
+    /// Returns a view that also considers the overrides for one SASL mechanism.
     #[must_use]
     pub const fn with(self, mechanism: Mechanism) -> Self {
         Self { mechanism: Some(mechanism), ..self }
     }
 
-    /// The settings of another listener of the same node.
+    /// Returns the view for another listener of the same node.
     #[must_use]
     pub const fn of(self, listener: &'a str) -> Self {
         Self::new(self.layers, listener)
     }
 
-    /// Whether somebody has set it for this listener alone.
+    /// Whether the setting `name` has a listener-specific override.
     pub fn has_own(self, name: &str) -> bool {
         self.find(name).is_some_and(|(full_name, _)| full_name != name)
     }
 
-    /// The name under which a setting applies to nothing else.
+    /// Returns the key that overrides the setting `name` for only this listener and, if one is selected, this
+    /// mechanism.
     pub fn own_name(self, name: &str) -> String {
         let mechanism = self.mechanism.map(|mechanism| format!("{}.", mechanism.name())).unwrap_or_default();
         format!("listener.name.{}.{mechanism}{name}", self.listener).to_ascii_lowercase()
     }
 
-    /// The full name under which somebody has set it, and its value.
+    /// Returns the most specific key under which the setting `name` is configured, and its value. Does not
+    /// consider defaults.
     pub fn find(self, name: &str) -> Option<(&'a str, &'a str)> {
         let Layers { dynamic, dynamic_default, fixed } = self.layers;
         let under = |name: &str| {
@@ -127,7 +131,8 @@ impl<'a> ListenerSettings<'a> {
         found.map(|(name, value)| (name.as_str(), value.trim()))
     }
 
-    /// The value or the default, unless it is empty.
+    /// Returns the setting's configured value, or else its default. Returns `None` if the result is missing or
+    /// empty.
     pub fn text(self, name: &str) -> Option<&'a str> {
         self.find(name)
             .map(|(_, value)| value)
@@ -135,12 +140,13 @@ impl<'a> ListenerSettings<'a> {
             .filter(|value| !value.is_empty())
     }
 
-    /// The same as a number.
+    /// Returns the setting's configured value or default as a number, or 0 if it is missing or not a number.
     pub fn number(self, name: &str) -> i64 {
         self.text(name).and_then(parse_long).unwrap_or_default()
     }
 
-    /// The listener's protocol. Only listeners of nodes may be missing in the map, which means plain text.
+    /// Returns the listener's security protocol. Only inter-node listeners may be missing from
+    /// `listener.security.protocol.map`, and they then use plaintext.
     pub fn protocol(self) -> SecurityProtocol {
         SecurityProtocol::of_listener(
             self.text("listener.security.protocol.map").unwrap_or_default(),
@@ -149,9 +155,9 @@ impl<'a> ListenerSettings<'a> {
         .unwrap_or_default()
     }
 
-    /// The listener's `ssl.client.auth`.
+    /// Returns the listener's effective `ssl.client.auth` setting.
     pub fn client_auth(self) -> ClientAuth {
-        // The common setting is for SSL listeners alone (KIP-684).
+        // Without a listener prefix, the setting applies only to SSL listeners (KIP-684).
         let is_ssl = self.protocol() == SecurityProtocol { has_tls: true, has_sasl: false };
         match self.find("ssl.client.auth") {
             Some((name, _)) if !is_ssl && !name.starts_with("listener.") => ClientAuth::None,
@@ -161,13 +167,14 @@ impl<'a> ListenerSettings<'a> {
         }
     }
 
-    /// The mechanisms that clients may use.
+    /// Returns the SASL mechanisms that are enabled on this listener.
     pub fn mechanisms(self) -> impl Iterator<Item = Mechanism> {
         list(self.text("sasl.enabled.mechanisms").unwrap_or_default())
             .filter_map(|name| Mechanism::of(name).ok())
     }
 
-    /// Whether logins can work with these settings.
+    /// Checks that the listener enables at least one SASL mechanism and configures each one correctly. The
+    /// error describes the first problem.
     pub fn check_sasl(self) -> Result<(), String> {
         let enabled = self.find("sasl.enabled.mechanisms").filter(|(_, names)| !names.is_empty());
         let (setting, names) = enabled.ok_or("SASL needs sasl.enabled.mechanisms, such as SCRAM-SHA-512")?;

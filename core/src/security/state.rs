@@ -1,4 +1,4 @@
-//! The part of the metadata that holds rules, credentials and delegation tokens.
+//! The part of the cluster metadata that holds ACLs, SCRAM credentials and delegation tokens.
 
 use super::scram::{Credential, Hash};
 use super::{Acl, Acls, DelegationToken, Secret};
@@ -6,40 +6,44 @@ use crate::metadata::CowMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// One change of [`Security`]. Variants are only added at the end.
+/// A metadata log record that makes one change to the [`SecurityMetadata`]. Add new variants only at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SecurityRecord {
-    /// A rule is there from now on, or not.
+    /// Adds the ACL if the flag is `true`, and removes it otherwise.
     Acl(Acl, bool),
-    /// A user has this credential, or none.
+    /// Sets a user's SCRAM credential for one hash function, or removes it if `None`.
     Credential(String, Hash, Option<Credential>),
-    /// The token of this id, or none.
+    /// Sets the delegation token with this id, or removes it if `None`.
     Token(String, Option<DelegationToken>),
-    /// The key from which all brokers make up the same salt for an unknown user.
+    /// Sets the key from which all brokers derive the same fake SCRAM salt for an unknown user.
     DecoyKey(Secret),
 }
 
-/// See the [module](self). A clone costs a few reference counts.
+/// The cluster's ACLs, SCRAM credentials and delegation tokens. Cloning is cheap, because it only increments a
+/// few reference counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Security {
-    /// The rules. While somebody holds this `Arc`, a change makes a new one: caches compare addresses.
+    /// The cluster's ACLs. While another owner holds this `Arc`, a change allocates a new one, so caches can
+    /// detect changes by comparing pointers.
     pub acls: Arc<Acls>,
     /// SCRAM credentials by hash function and user.
     pub credentials: CowMap<(Hash, String), Credential>,
-    /// Delegation tokens by id, some that have expired included.
+    /// Delegation tokens by id, including expired tokens that have not been removed yet.
     pub tokens: CowMap<String, DelegationToken>,
     pub(crate) decoy_key: Option<Arc<Secret>>,
 }
 
 impl Security {
-    /// The credential with which a login goes on, and whether it is a real one. An unknown user gets one that looks real.
+    /// Returns the SCRAM credential to authenticate `user` against, and whether the user exists. For an unknown
+    /// user, returns a realistic decoy.
     pub(crate) fn credential(&self, hash: Hash, user: &str) -> (Credential, bool) {
         let like = self.credentials.iter_from(&(hash, String::new())).next().map(|(_, like)| like);
         let decoy = Credential::decoy(hash, user, self.decoy_key.as_ref().map_or(&[], |key| &key.0), like);
         self.credentials.get(&(hash, user.to_owned())).map_or((decoy, false), |real| (real.clone(), true))
     }
 
-    /// Whether a SCRAM user has this password, which HTTP's Basic login sends as it is. Takes milliseconds, also for an unknown user.
+    /// Whether `password` is the password of this SCRAM user. Used for HTTP Basic authentication, which sends
+    /// the password in plain text. The check takes milliseconds, even for an unknown user.
     pub fn has_password(&self, hash: Hash, user: &str, password: &str) -> bool {
         let (credential, is_known) = self.credential(hash, user);
         credential.is_of(hash, password.as_bytes()) && is_known
@@ -56,7 +60,7 @@ impl Security {
         }
     }
 
-    /// Records that lead from `before` to this state.
+    /// Returns the records that transform `before` into this state.
     pub(crate) fn changes_since(&self, before: &Self) -> Vec<SecurityRecord> {
         let key = self.decoy_key.as_deref().filter(|_| self.decoy_key != before.decoy_key);
         let mut records = Vec::from_iter(key.cloned().map(SecurityRecord::DecoyKey));

@@ -1,4 +1,5 @@
-//! Delegation tokens: short-lived passwords that act as their owner (KIP-48, KIP-373).
+//! Delegation tokens: short-lived credentials with which a client authenticates as the token's owner (KIP-48,
+//! KIP-373).
 
 use super::scram::{Credential, Hash, ITERATIONS};
 use super::{ListenerSettings, Secret};
@@ -6,36 +7,37 @@ use crate::time::Timestamp;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
 
-/// A token. Its password is not stored: it follows from its id and `delegation.token.secret.key`.
+/// A delegation token's metadata. The token's password is not stored, but derived from its id and
+/// `delegation.token.secret.key`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationToken {
-    /// The principal as which it acts.
+    /// The principal that a client assumes when it authenticates with this token.
     pub owner: String,
-    /// Who has asked for it.
+    /// The principal that requested the token.
     pub requester: String,
-    /// Who else may renew and end it.
+    /// The principals that may renew or expire the token, in addition to its owner and requester.
     pub renewers: Vec<String>,
-    /// When it was made.
+    /// The time at which the token was issued.
     pub issued: Timestamp,
-    /// When it ends unless it is renewed.
+    /// The time at which the token expires unless it is renewed.
     pub expires: Timestamp,
-    /// When it ends in any case.
+    /// The end of the token's maximum lifetime, beyond which it cannot be renewed.
     pub expires_max: Timestamp,
 }
 
 impl DelegationToken {
-    /// Whether this principal may see, renew and end it.
+    /// Whether `principal` may describe, renew and expire this token.
     pub fn belongs_to(&self, principal: &str) -> bool {
         self.principals().any(|known| known == principal)
     }
 
-    /// Everybody whom it names.
+    /// Returns the token's renewers, owner and requester.
     pub fn principals(&self) -> impl Iterator<Item = &String> {
         self.renewers.iter().chain([&self.owner, &self.requester])
     }
 }
 
-/// The settings `delegation.token.*`.
+/// A node's `delegation.token.*` settings: the secret key, the renewal period and the maximum lifetime.
 #[derive(Clone, Debug)]
 pub struct TokenSettings {
     key: Secret,
@@ -44,7 +46,8 @@ pub struct TokenSettings {
 }
 
 impl TokenSettings {
-    /// `None` if the node has no key, and so no tokens.
+    /// Reads the delegation token settings. Returns `None` if the node has no secret key, which disables
+    /// delegation tokens.
     pub fn of(settings: ListenerSettings<'_>) -> Option<Self> {
         Some(Self {
             key: settings.text("delegation.token.secret.key")?.into(),
@@ -53,12 +56,12 @@ impl TokenSettings {
         })
     }
 
-    /// The HMAC of a token. In base64 it is the password.
+    /// Returns the HMAC of the token with this id. Its base64 encoding is the token's password.
     pub fn hmac(&self, id: &str) -> Secret {
         Secret(Hash::Sha512.hmac(&self.key.0, id.as_bytes()))
     }
 
-    /// What a SCRAM login with the token of this id is checked against.
+    /// Derives the SCRAM credential against which a client that authenticates with the token `id` is verified.
     pub(crate) fn credential(&self, hash: Hash, id: &str) -> Credential {
         let (password, iterations) = (BASE64_STANDARD.encode(self.hmac(id).0), *ITERATIONS.start());
         let salted = hash.salted_password(password.as_bytes(), id.as_bytes(), iterations);
