@@ -1,7 +1,8 @@
-//! The groups in memory beside those that a reload would give, and the deadlines that they need (O24).
+//! The audit of oracle O24: compares the groups in memory with those that a reload from the log would produce,
+//! and checks that all required timers are armed.
 //!
-//! Each type of group takes its struct apart without `..`, so a new field does not compile until somebody has decided whether
-//! it survives a fail-over.
+//! The comparison of each group type destructures its struct without `..`, so a new field does not compile
+//! until its author has decided whether it must survive a failover.
 
 use std::fmt::Debug;
 
@@ -9,6 +10,8 @@ use super::GroupTimer;
 use super::classic::ClassicGroup;
 use super::groups::{Group, Groups};
 
+/// Compares the `live` groups with the groups `reloaded` from the log, and checks their timers. The error
+/// describes the first discrepancy.
 pub(super) fn groups(
     held: &Groups,
     reloaded: &Groups,
@@ -45,6 +48,8 @@ pub(super) fn session(group_id: &str, member_id: &str) -> GroupTimer {
     GroupTimer::Session { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
 }
 
+/// Returns an error that describes the difference if the live and the reloaded value of the field `name`
+/// differ.
 pub(super) fn same<T: PartialEq + Debug>(name: &str, held: &T, reloaded: &T) -> Result<(), String> {
     if held == reloaded {
         return Ok(());

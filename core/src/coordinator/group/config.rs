@@ -2,29 +2,34 @@
 
 use std::time::Duration;
 
-/// What an operator can set about groups. Every field names its broker setting.
+/// The broker settings of the group coordinator. The comment of each configurable field names its setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
-    /// `group.min.session.timeout.ms`
+    /// `group.min.session.timeout.ms`: the shortest session timeout that a classic member may request.
     pub session_timeout_ms_min: i32,
-    /// `group.max.session.timeout.ms`
+    /// `group.max.session.timeout.ms`: the longest session timeout that a classic member may request.
     pub session_timeout_ms_max: i32,
-    /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members after the first.
+    /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members after the first
+    /// member joins.
     pub initial_rebalance_delay: Duration,
-    /// `group.max.size`
+    /// `group.max.size`: the maximum number of members in a classic group.
     pub members_max: usize,
-    /// How long a new member's parked join may last before the member must ask again. Not settable in Kafka.
+    /// How long a new member's first JoinGroup may wait for the rebalance before the coordinator removes the
+    /// member, which must then retry. Kafka has no setting for this timeout.
     pub new_member_join_timeout: Duration,
-    /// `offset.metadata.max.bytes`; like Kafka this counts UTF-16 units.
+    /// `offset.metadata.max.bytes`: the maximum length of the metadata string of a committed offset, in UTF-16
+    /// code units as in Kafka.
     pub offset_metadata_max: usize,
-    /// `offsets.retention.minutes`
+    /// `offsets.retention.minutes`: how long the coordinator retains committed offsets that are no longer in
+    /// use.
     pub offsets_retention: Duration,
-    /// `offsets.retention.check.interval.ms`
+    /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub offsets_retention_check_interval: Duration,
-    /// `group.share.max.session.timeout.ms`: how long members of share groups may be silent when a coordinator begins.
+    /// `group.share.max.session.timeout.ms`: the session timeout that members of share groups receive when a
+    /// coordinator loads their group.
     pub share_session_timeout_max: Duration,
-    /// The most bytes of a batch that may have to be appended as one: `max.message.bytes` of the internal
-    /// topic. What does not fit is refused.
+    /// The maximum size in bytes of a batch that must be appended atomically, which is `max.message.bytes` of
+    /// the internal topic. The coordinator rejects requests whose records exceed it.
     pub append_bytes_max: usize,
 }
 

@@ -1,4 +1,4 @@
-//! DescribeGroups, ListGroups, DeleteGroups: groups as operators see them.
+//! Plans the administrative requests that describe, list and delete groups.
 
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
@@ -17,16 +17,17 @@ use crate::metadata::MetadataImage;
 use crate::sorted::SortedSet;
 use crate::time::Timestamp;
 
-/// From this version a group that is not there is an error; before, it is dead (KIP-1043).
+/// The first version of DescribeGroups that returns `GROUP_ID_NOT_FOUND` for an unknown group. Earlier versions
+/// report the state `Dead` without an error (KIP-1043).
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
-/// What may be done with a group where nothing is forbidden, as Kafka's bits: READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS
-/// and ALTER_CONFIGS (KIP-430).
+/// Kafka's bit field of all operations that can be authorized on a group: READ, DELETE, DESCRIBE,
+/// DESCRIBE_CONFIGS and ALTER_CONFIGS (KIP-430).
 pub(super) const GROUP_OPERATIONS: i32 = 3400;
-/// Kafka's name of this kind of group.
+/// Kafka's name for the type of classic groups.
 const CLASSIC: &str = "classic";
 
 impl GroupPlanner<'_> {
-    /// Plans a DescribeGroups.
+    /// Plans a DescribeGroups request.
     pub(super) fn describe(
         &mut self,
         groups: &Groups,
@@ -63,7 +64,7 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::DescribeGroups(answer));
     }
 
-    /// Plans a ConsumerGroupDescribe.
+    /// Plans a ConsumerGroupDescribe request.
     pub(super) fn describe_consumer_groups(
         &mut self,
         groups: &Groups,
@@ -75,13 +76,14 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::ConsumerDescribe(answer));
     }
 
-    /// Plans a StreamsGroupDescribe.
+    /// Plans a StreamsGroupDescribe request.
     pub(super) fn describe_streams_groups(&mut self, groups: &Groups, token: Token, ids: &[String]) {
         let answer = each_assigned(groups, ids, AssignedGroup::as_streams_group);
         self.plan.reply_committed(token, GroupReply::StreamsDescribe(answer));
     }
 
-    /// Plans a ListGroups: the groups of this partition that pass both filters (KIP-518, KIP-848).
+    /// Plans a ListGroups request. The response lists the groups of this partition that match both the state
+    /// filter (KIP-518) and the type filter (KIP-848).
     pub(super) fn list(&mut self, groups: &Groups, token: Token, request: &ListGroupsRequest) {
         let lower = |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect::<SortedSet<_>>();
         let (states, types) = (lower(&request.states_filter), lower(&request.types_filter));
@@ -99,7 +101,7 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::ListGroups(answer));
     }
 
-    /// Plans a DeleteGroups (KIP-229).
+    /// Plans a DeleteGroups request (KIP-229).
     pub(super) fn delete(&mut self, groups: &mut Groups, token: Token, asked: Vec<String>) {
         let results = asked
             .into_iter()
@@ -164,7 +166,8 @@ fn described(group: &ClassicGroup) -> DescribedGroup {
     }
 }
 
-/// The same with what only our own commands ask for: the last rebalances, and who holds up the present one.
+/// Describes a classic group with the extensions that only Highwater's own commands request: the recent
+/// rebalances, and how long the current rebalance has waited for each member.
 fn explained(group: &ClassicGroup, now: Timestamp) -> DescribedGroup {
     let mut explained = DescribedGroup { rebalances: group.rebalances.described(), ..described(group) };
     for (told, member) in explained.members.iter_mut().zip(group.members.values()) {
@@ -175,7 +178,8 @@ fn explained(group: &ClassicGroup, now: Timestamp) -> DescribedGroup {
     explained
 }
 
-/// A member with its assignment; its metadata only where the protocol they are meant for is settled.
+/// Describes a member of a classic group with its assignment. The member's metadata is included only if
+/// `protocol` is set, which is the case in a stable group.
 fn described_member(member: &Member, protocol: Option<&str>) -> DescribedGroupMember {
     DescribedGroupMember {
         member_id: member.member_id.clone(),

@@ -1,13 +1,14 @@
-//! The groups of one partition, of all types, by their id. One id names one group, so a group has one type.
+//! The table of all groups in one partition, keyed by group id. All group types share one namespace, so an id
+//! belongs to only one type at a time.
 //!
-//! A new type of group is a variant of [`Group`] and an implementation of [`GroupType`].
+//! To add a group type, add a variant to [`Group`] and implement [`GroupType`].
 
 use super::assigned::AssignedGroup;
 use super::classic::ClassicGroup;
 use super::share::ShareGroup;
 use crate::sorted::SortedMap;
 
-/// A group of any type.
+/// A classic, share, consumer or streams group.
 #[derive(Debug)]
 pub(super) enum Group {
     Classic(Box<ClassicGroup>),
@@ -16,7 +17,7 @@ pub(super) enum Group {
 }
 
 impl Group {
-    /// Whether members may need their committed offsets of this topic.
+    /// Returns whether a member may be reading `topic`, and so may need the group's committed offsets for it.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match self {
             Self::Classic(group) => group.is_subscribed_to(topic),
@@ -26,7 +27,8 @@ impl Group {
     }
 }
 
-/// One type of group. The requests of its protocol find groups of this type only.
+/// Converts between a concrete group type and [`Group`], so that the requests of a protocol look up only groups
+/// of their own type.
 pub(super) trait GroupType: 'static {
     fn of(group: &Group) -> Option<&Self>;
     fn of_mut(group: &mut Group) -> Option<&mut Self>;
@@ -75,12 +77,12 @@ impl GroupType for ShareGroup {
     }
 }
 
-/// The groups by their id.
+/// The in-memory groups of one partition of `__consumer_offsets`, keyed by group id.
 #[derive(Debug, Default)]
 pub(super) struct Groups(SortedMap<String, Group>);
 
 impl Groups {
-    /// The group with this id, whatever its type.
+    /// Returns the group with this id, regardless of its type.
     pub(super) fn any(&self, group_id: &str) -> Option<&Group> {
         self.0.get(group_id)
     }
@@ -97,12 +99,13 @@ impl Groups {
         self.0.get_mut(group_id).and_then(G::of_mut)
     }
 
-    /// Whether a group of another type has this id.
+    /// Returns whether this id belongs to a group whose type is not `G`.
     pub(super) fn is_other_than<G: GroupType>(&self, group_id: &str) -> bool {
         self.0.get(group_id).is_some_and(|group| G::of(group).is_none())
     }
 
-    /// The group with this id, which is created if the id is free. `None` if a group of another type has it.
+    /// Returns the group with this id, and creates it first if the id is unused. Returns `None` if the id
+    /// belongs to a group of another type.
     pub(super) fn get_or_create<G: GroupType>(
         &mut self,
         group_id: &str,
@@ -111,7 +114,7 @@ impl Groups {
         G::of_mut(self.0.entry(group_id.to_owned()).or_insert_with(|| new().into_group()))
     }
 
-    /// Gives an id to a group, whichever had it before.
+    /// Inserts `group` under this id, replacing any existing group of any type.
     pub(super) fn replace(&mut self, group_id: &str, group: impl GroupType) {
         self.0.insert(group_id.to_owned(), group.into_group());
     }
@@ -120,7 +123,7 @@ impl Groups {
         self.0.remove(group_id);
     }
 
-    /// All groups, in the order of their ids.
+    /// Iterates over all groups in the order of their ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Group)> {
         self.0.iter().map(|(group_id, group)| (group_id.as_str(), group))
     }
@@ -141,11 +144,11 @@ mod tests {
     #[test]
     fn an_id_belongs_to_one_type_until_its_group_is_removed() {
         let mut groups = Groups::default();
-        assert!(!groups.is_other_than::<ClassicGroup>("g"), "a free id is for any type");
+        assert!(!groups.is_other_than::<ClassicGroup>("g"), "an unused id is available to any type");
         groups.get_or_create("g", ShareGroup::default);
         assert!(groups.is_other_than::<ClassicGroup>("g"));
         assert!(groups.get_or_create("g", || ClassicGroup::new("g")).is_none());
-        assert!(groups.get::<ShareGroup>("g").is_some(), "the first group stays");
+        assert!(groups.get::<ShareGroup>("g").is_some(), "the first group is not replaced");
         groups.remove("g");
         assert!(groups.get_or_create("g", || ClassicGroup::new("g")).is_some());
     }

@@ -1,4 +1,5 @@
-//! The last changes of a group with their causes, for operators. They end with the coordinator's leadership.
+//! Records the recent rebalances of a group and their causes, for operators. The history is not logged, so it
+//! is lost when the coordinator loses leadership.
 
 use std::collections::VecDeque;
 
@@ -7,14 +8,17 @@ use highwater_protocol::messages::DescribedRebalance;
 use crate::time::Timestamp;
 
 const CHANGES_MAX: usize = 10;
-/// How much is remembered of what a client said of its reasons.
+/// The maximum number of characters stored for the cause of a rebalance, which can contain text from a client.
 const CAUSE_CHARS_MAX: usize = 300;
 
+/// The most recent rebalances of a group, oldest first. A rebalance that is still in progress has a negative
+/// `duration_ms`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History(VecDeque<DescribedRebalance>);
 
 impl History {
-    /// A change ends `generation`. The cause is a sentence whose subject is the member, or a whole one if there is no member.
+    /// Records the start of a rebalance that ends `generation`, and returns the new entry. `cause` continues a
+    /// sentence whose subject is the member, or is a complete sentence if `member_id` is empty.
     pub(super) fn begin(
         &mut self,
         now: Timestamp,
@@ -32,27 +36,27 @@ impl History {
             cause: cause.chars().take(CAUSE_CHARS_MAX).collect(),
             ..Default::default()
         });
-        self.0.back_mut().expect("it was just added")
+        self.0.back_mut().expect("an entry was just pushed")
     }
 
     pub(super) fn is_open(&self) -> bool {
         self.0.back().is_some_and(|change| change.duration_ms < 0)
     }
 
-    /// Every member has its assignment.
+    /// Sets the duration of all unfinished rebalances. Called when every member has its assignment.
     pub(super) fn settle(&mut self, now: Timestamp) {
         for change in self.0.iter_mut().filter(|change| change.duration_ms < 0) {
             change.duration_ms = now.0.saturating_sub(change.timestamp_ms).max(0);
         }
     }
 
-    /// The oldest first.
+    /// Returns the recorded rebalances, oldest first.
     pub(super) fn described(&self) -> Vec<DescribedRebalance> {
         self.0.iter().cloned().collect()
     }
 }
 
-/// A time-out as a cause names it.
+/// Formats a timeout in milliseconds for the cause of a rebalance, such as `45 s` or `5 minutes`.
 pub(super) fn in_words(ms: i32) -> String {
     match ms {
         120_000.. if ms % 60_000 == 0 => format!("{} minutes", ms / 60_000),

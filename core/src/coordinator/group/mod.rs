@@ -1,11 +1,16 @@
-//! The group coordinator: who is a member of a consumer group, and how far the group has read.
+//! The group coordinator, which manages the membership and the committed offsets of groups.
 //!
 //! One [`GroupCoordinator`] serves the groups of one partition of `__consumer_offsets`, inside a
-//! [`CoordinatorShard`](super::CoordinatorShard). This file has its timers and events, and passes each of its
-//! [`questions`] on. Groups of the classic protocol are in [`classic`], committed offsets in `offsets`, share groups in
-//! [`share`], and their records in `records`. Consumer and streams groups are in [`assigned`].
+//! [`CoordinatorShard`](super::CoordinatorShard). This file defines the coordinator's timers and events, and
+//! dispatches its [`requests`] to these modules:
 //!
-//! It knows topics and clients only from what requests and connections say of them.
+//! - [`classic`]: groups of the classic protocol.
+//! - [`assigned`]: consumer groups and streams groups, whose assignment the broker computes.
+//! - [`share`]: share groups.
+//! - `offsets`: committed offsets.
+//!
+//! The module `records` defines the format of the log. The coordinator has no access to metadata or connections
+//! of its own: all information about topics and clients arrives with the requests.
 
 pub mod assigned;
 mod audit;
@@ -41,130 +46,135 @@ pub use questions::{GroupReply, GroupRequest};
 pub use restore::LoweredOffset;
 pub use state::{GroupDurable, TopicOffsets};
 
-/// Decides for the groups of one partition.
+/// The coordinator that plans the requests and timeouts of all groups in one partition of `__consumer_offsets`.
 #[derive(Clone, Debug, Default)]
 pub struct GroupCoordinator {
     config: GroupConfig,
 }
 
-/// The groups with all that is not logged: waiting requests, half-formed generations, pending members.
+/// The in-memory state of all groups, including the parts that are not logged: parked requests, rebalances in
+/// progress and pending members.
 #[derive(Debug, Default)]
 pub struct GroupVolatile {
     groups: Groups,
 }
 
-/// Who sent a JoinGroup.
+/// Information about the client and the connection that sent a JoinGroup request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinContext {
-    /// The version of the request.
+    /// The API version of the JoinGroup request.
     pub api_version: i16,
-    /// From the request header; empty if the client has none.
+    /// The client id from the request header, or an empty string if the client sent none.
     pub client_id: String,
-    /// Where the client connected from, as `/address`.
+    /// The client's address, in the form `/address`.
     pub client_host: String,
-    /// Fresh randomness, for the member's id if it needs one.
+    /// A random UUID, from which the coordinator builds a member id if the client has none yet.
     pub member_uuid: Uuid,
-    /// Without it a classic member cannot join a consumer group (KIP-848).
+    /// The cluster metadata and group settings. If this is `None`, a classic member cannot join a consumer
+    /// group (KIP-848).
     pub environment: Option<std::sync::Arc<assigned::Environment>>,
 }
 
-/// A topic that is no more.
+/// A deleted topic whose committed offsets the coordinator must remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedTopic {
-    /// Its name, which another topic may have by now.
+    /// The deleted topic's name, which a newly created topic may already have reused.
     pub name: String,
-    /// Its id, which no other topic ever has.
+    /// The deleted topic's id, which is never reused.
     pub topic_id: Uuid,
 }
 
-/// Whether a coordinator may tell committed offsets. A broker that stood still, or is cut off, does not know of commits that its
-/// successor took: it has no lease any more.
+/// Returns whether a coordinator may serve committed offsets, which requires that its broker has a valid lease.
+/// A broker that was paused or partitioned from the cluster has lost its lease, and may be unaware of commits
+/// that its successor accepted.
 pub fn may_tell_offsets(holds_lease: bool) -> bool {
     guard!(CoordinatorLease, holds_lease)
 }
 
-/// What the coordinator waits for.
+/// The timers that the group coordinator arms.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupTimer {
-    /// A member's heartbeat, or a pending member's join.
+    /// The session timeout: the deadline for a member's next heartbeat, or for a pending member's JoinGroup.
     Session { group_id: String, member_id: String },
-    /// The members of a group to join.
+    /// The deadline for the members of a rebalancing classic group to send JoinGroup.
     Join { group_id: String },
-    /// The members of a group to ask for their assignment.
+    /// The deadline for the members of a classic group to request their assignment with SyncGroup.
     Sync { group_id: String },
-    /// The next look for expired offsets.
+    /// The next periodic check for expired offsets.
     OffsetExpiry,
-    /// A member to let go of partitions, or to join again.
+    /// The rebalance timeout of a member of a consumer or streams group: the deadline to give up revoked
+    /// partitions or, for a classic member, to rejoin.
     Release { group_id: String, member_id: String },
 }
 
-/// What an operator wants to know of groups.
+/// A change in a group that the broker logs for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEvent {
-    /// A group rebalances.
+    /// A classic group started a rebalance.
     RebalanceStarted {
         group_id: String,
-        /// The state it was in.
+        /// The name of the group's state before the rebalance.
         state: &'static str,
-        /// The generation that ends.
+        /// The generation that the rebalance ends.
         generation: i32,
-        /// How many members it had.
+        /// The number of members when the rebalance started.
         members: usize,
-        /// Who is the reason.
+        /// The id of the member that triggered the rebalance. It can also be a list of ids, `the group`, or
+        /// empty.
         member_id: String,
-        /// Why.
+        /// The cause of the rebalance, as text that continues a sentence whose subject is `member_id`.
         cause: String,
     },
-    /// A generation is complete.
+    /// A classic group received its leader's assignment and became stable.
     Stabilized {
         group_id: String,
         generation: i32,
-        /// How many members it has.
+        /// The number of members in the new generation.
         members: usize,
-        /// Who assigned.
+        /// The id of the group leader, which computed the assignment.
         leader: String,
     },
-    /// The last member is gone.
+    /// A classic group lost its last member and became empty.
     Emptied {
         group_id: String,
-        /// The generation without members.
+        /// The new generation, which has no members.
         generation: i32,
     },
-    /// A group was deleted by request.
+    /// A DeleteGroups request deleted a group.
     Deleted { group_id: String },
-    /// A share group has other members, or reads other topics.
+    /// The membership or the subscribed topics of a share group changed.
     ShareChanged {
         group_id: String,
-        /// The epoch that begins.
+        /// The new group epoch.
         epoch: i32,
-        /// How many members it has.
+        /// The number of members after the change.
         members: usize,
-        /// Who is the reason.
+        /// The id of the member that caused the change.
         member_id: String,
-        /// Why.
+        /// The cause of the change, as text that continues a sentence whose subject is `member_id`.
         cause: String,
     },
-    /// A share group was created without members, because somebody set where it begins.
+    /// A share group was created without members, because a request set its start offsets.
     ShareCreated { group_id: String },
-    /// A group that the broker assigns has other members or topics.
+    /// A consumer or streams group started a new epoch, because its members or topics changed.
     Changed {
         group_id: String,
-        /// The epoch that begins.
+        /// The new group epoch.
         epoch: i32,
-        /// How many members it has.
+        /// The number of members after the change.
         members: usize,
-        /// Why.
+        /// The cause of the change as text, including the name of the responsible member, if any.
         cause: String,
     },
-    /// Each member of such a group has its target.
+    /// Every member of a consumer or streams group reached its target assignment.
     Settled {
         group_id: String,
-        /// In which epoch.
+        /// The group epoch in which the group became stable.
         epoch: i32,
-        /// How many members it has.
+        /// The number of members in the group.
         members: usize,
     },
-    /// A group without members lost its last offset.
+    /// An empty group was removed because its last committed offset expired.
     Expired { group_id: String },
 }
 
@@ -209,7 +219,7 @@ impl std::fmt::Display for GroupEvent {
     }
 }
 
-/// A number of members, in words.
+/// Displays a number of members, such as `1 member` or `3 members`.
 struct Members(usize);
 
 impl std::fmt::Display for Members {
@@ -218,7 +228,8 @@ impl std::fmt::Display for Members {
     }
 }
 
-/// One decision: what it may look at, and the plan it writes.
+/// The context for planning one request or timeout: the settings, time and durable state to read, and the plan
+/// to write.
 pub(crate) struct GroupPlanner<'a> {
     config: &'a GroupConfig,
     now: Now,
@@ -227,7 +238,8 @@ pub(crate) struct GroupPlanner<'a> {
 }
 
 impl GroupPlanner<'_> {
-    /// Drops a group that has come to nothing: no members, none announced, nothing in the log.
+    /// Removes a classic group from memory if it has no members, no pending members and no state in the log,
+    /// and the current plan appends no records.
     fn forget_unused(&self, groups: &mut Groups, group_id: &str) {
         let unused = groups.get(group_id).is_some_and(ClassicGroup::is_unused);
         if unused && !self.durable.knows(group_id) && self.plan.records().is_empty() {
@@ -237,19 +249,20 @@ impl GroupPlanner<'_> {
 }
 
 impl GroupCoordinator {
-    /// A coordinator with these limits.
+    /// Creates a coordinator with the given settings.
     pub fn new(config: GroupConfig) -> Self {
         Self { config }
     }
 }
 
 impl GroupVolatile {
-    /// A group as it is now.
+    /// Returns the current in-memory state of the classic group with this id, or `None` if no classic group has
+    /// the id.
     pub fn group(&self, group_id: &str) -> Option<&ClassicGroup> {
         self.groups.get(group_id)
     }
 
-    /// The groups of the classic protocol, in order.
+    /// Returns the ids of all classic groups, in ascending order.
     pub fn group_ids(&self) -> impl Iterator<Item = &str> {
         self.groups.of_type::<ClassicGroup>().map(|(group_id, _)| group_id)
     }
@@ -277,7 +290,8 @@ impl Coordinator for GroupCoordinator {
 
     fn start(&self, now: Now, durable: &GroupDurable, plan: &mut Plan<Self>) -> GroupVolatile {
         let mut groups = Groups::default();
-        // A member without its group is what compaction may leave of one that is gone.
+        // Compaction can leave member records of a deleted group behind. Skip the groups that have no group
+        // record.
         for (group_id, share) in durable.shares.iter().filter(|(_, share)| share.metadata.is_some()) {
             groups.get_or_create(group_id, || ShareGroup::from_durable(share));
         }
@@ -391,7 +405,7 @@ impl Coordinator for GroupCoordinator {
             (Group::Share(group), GroupTimer::Session { member_id, .. }) => {
                 planner.share_session_expired(group, group_id, member_id);
             }
-            // The deadline of an earlier group with this id.
+            // A stale timer of an earlier group that had this id and another type.
             (Group::Share(_), GroupTimer::Join { .. } | GroupTimer::Sync { .. })
             | (_, GroupTimer::Release { .. }) => {}
             (_, GroupTimer::OffsetExpiry) => unreachable!("returned above"),
@@ -447,13 +461,14 @@ impl Coordinator for GroupCoordinator {
             assert!(
                 volatile.group(group_id).is_some()
                     || volatile.groups.get::<AssignedGroup>(group_id).is_some(),
-                "what is logged of {group_id} has a group"
+                "group {group_id} is in the log but not in memory"
             );
         }
     }
 }
 
-/// The group of a request that no share group serves, and the error if it is one.
+/// For a request that share groups do not support, returns its group id and the error to reply with if that id
+/// names a share group. Returns `None` for all other requests.
 const fn not_for_share_groups(request: &GroupRequest) -> Option<(&String, ErrorCode)> {
     match request {
         GroupRequest::JoinGroup(_, request) => {

@@ -1,5 +1,5 @@
-//! What the group coordinator is asked, and what it answers. A question about several groups names those of one
-//! partition only.
+//! The requests that the group coordinator accepts, and their reply types. A request for several groups may
+//! name only groups of one partition of `__consumer_offsets`.
 
 use std::sync::Arc;
 
@@ -23,62 +23,75 @@ use crate::ids::TopicId;
 use crate::metadata::MetadataImage;
 use crate::sorted::SortedMap;
 
-/// Groups by their ids, or why each cannot be described.
+/// The result of describing several groups: each group id with its description, or with the error that
+/// prevented it.
 pub type Described<G> = Vec<(String, Result<G, ErrorCode>)>;
 
 questions! {
     GroupCoordinator: GroupRequest -> GroupReply;
 
-    /// A member enters a rebalance.
+    /// Joins a classic member to a group or to its rebalance.
     JoinGroup(context: JoinContext, request: JoinGroupRequest) -> JoinGroupResponse;
-    /// A member wants its assignment; with the request's version.
+    /// Requests a classic member's assignment; the group leader also supplies all assignments. `version` is the
+    /// API version.
     SyncGroup(version: i16, request: SyncGroupRequest) -> SyncGroupResponse;
-    /// A classic member is alive. In a consumer group it has no leader that watches the topics, so the group needs the image.
+    /// Renews the session of a classic member. In a consumer group no leader watches the subscribed topics, so
+    /// the coordinator needs the metadata `image` to detect changes.
     Heartbeat(image: Arc<MetadataImage>, request: HeartbeatRequest) -> HeartbeatResponse;
-    /// Members go; with the request's version.
+    /// Removes members from a group. `version` is the API version.
     LeaveGroup(version: i16, request: LeaveGroupRequest) -> LeaveGroupResponse;
-    /// Offsets are written; with the request's version. Each topic has name and id.
+    /// Commits offsets. `version` is the API version. The caller must set both the name and the id of each
+    /// topic.
     OffsetCommit(version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
-    /// One group's offsets are read. Each topic has name and id.
+    /// Reads the committed offsets of one group. The caller must set both the name and the id of each topic.
     OffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
-    /// As [`OffsetCommit`], in a transaction. Only the partition's cell asks this, after it has verified the transaction.
+    /// Like [`OffsetCommit`], but in a transaction. Only the partition's cell sends this request, after it has
+    /// verified the transaction.
     TxnOffsetCommit(producer: Producer, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
-    /// As [`OffsetFetch`], for a reader who waits for the offsets of open transactions (`require_stable`).
+    /// Like [`OffsetFetch`], but for a client that waits for the offsets of open transactions
+    /// (`require_stable`).
     StableOffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
-    /// Offsets are deleted.
+    /// Deletes committed offsets of a group.
     OffsetDelete(request: OffsetDeleteRequest) -> OffsetDeleteResponse;
-    /// Groups are described; with the request's version. Groups log their topics by id, and the image has the names.
+    /// Describes groups. `version` is the API version. Groups log their topics by id, so the metadata `image`
+    /// supplies the topic names.
     DescribeGroups(version: i16, image: Arc<MetadataImage>, request: DescribeGroupsRequest) -> DescribeGroupsResponse;
-    /// All groups are listed.
+    /// Lists the groups of the coordinator's partition.
     ListGroups(request: ListGroupsRequest) -> ListGroupsResponse;
-    /// Groups are deleted.
+    /// Deletes groups with their committed offsets.
     DeleteGroups(group_ids: Vec<String>) -> DeleteGroupsResponse;
-    /// The node learned that topics were deleted.
+    /// Notifies the coordinator that topics were deleted, so that it deletes their committed offsets.
     TopicsDeleted(topics: Vec<DeletedTopic>) -> ();
-    /// A member of a share group is alive, comes or goes.
+    /// The heartbeat with which a member joins a share group, renews its session, or leaves.
     ShareHeartbeat(context: ShareContext, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse;
-    /// Share groups are described.
+    /// Describes share groups.
     ShareGroupDescribe(request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse;
-    /// Somebody wants to know or forget what a share group has read: how many members does it have?
+    /// Returns the number of members of a share group. The broker sends this request before it reads or deletes
+    /// the group's offsets.
     ShareMembers(group_id: String) -> Result<usize, ErrorCode>;
-    /// As [`ShareMembers`], to set what the group has read: it is created if there is none.
+    /// Like [`ShareMembers`], but creates the share group if it does not exist. The broker sends this request
+    /// before it sets the group's offsets.
     ShareCreate(group_id: String) -> Result<usize, ErrorCode>;
-    /// A member of a consumer group is alive, comes or goes.
+    /// The heartbeat with which a member joins a consumer group, renews its session, or leaves.
     ConsumerHeartbeat(context: HeartbeatContext, request: ConsumerGroupHeartbeatRequest) -> ConsumerAnswer;
-    /// Consumer groups are described. The image has the names of their topics.
+    /// Describes consumer groups. The metadata `image` supplies the names of their topics.
     ConsumerDescribe(image: Arc<MetadataImage>, group_ids: Vec<String>) -> Described<ConsumerGroupDescribeResponseDescribedGroup>;
-    /// A member of a streams group is alive, comes or goes.
+    /// The heartbeat with which a member joins a streams group, renews its session, or leaves.
     StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsAnswer;
-    /// Streams groups are described.
+    /// Describes streams groups.
     StreamsDescribe(group_ids: Vec<String>) -> Described<DescribedStreamsGroup>;
-    /// A test is about to skip this time. Members keep real time, so it must not count against them.
+    /// For tests: announces that the clock is about to jump forward by `time`. Clients run in real time, so the
+    /// coordinator postpones their timers by the same amount.
     Skip(time: std::time::Duration) -> ();
-    /// A test ends a member's session. Was it a member?
+    /// For tests: expires a member's session immediately. The reply is `false` if the group has no such member.
     Expire(group_id: String, member_id: String) -> bool;
-    /// A mirror brings the offsets that a group has at its source. Each topic has name and id.
+    /// Stores the offsets that a mirror copied from a group in the source cluster. The caller must set both the
+    /// name and the id of each topic.
     CopyOffsets(request: OffsetCommitRequest) -> Result<OffsetsCopied, ErrorCode>;
-    /// As [`CopyOffsets`], on the operator's order: they also replace the offsets that the group has committed here.
+    /// Like [`CopyOffsets`], but on an operator's command: the copied offsets also replace those that the group
+    /// committed in this cluster.
     AttachOffsets(request: OffsetCommitRequest) -> Result<OffsetsCopied, ErrorCode>;
-    /// A mirror asks what the groups have in its topics, by name and id. That keeps its copies from expiring.
+    /// Returns to a mirror the offsets that groups have in the mirrored `topics`, which map names to ids. The
+    /// request also prevents the copied offsets from expiring.
     MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>) -> Result<Vec<HeldGroup>, ErrorCode>;
 }

@@ -1,10 +1,12 @@
-//! The records of `__consumer_offsets` in Kafka's formats, so that Kafka's tools can read our log, and we can read
-//! Kafka's.
+//! Encodes and decodes the records of `__consumer_offsets`. They use Kafka's formats, so Kafka's tools can read
+//! Highwater's log, and Highwater can read Kafka's.
 //!
-//! A key begins with the type of its record: 0 and 1 are committed offsets, 2 is the metadata of a classic group, 10 is a
-//! member of a share group, and 11 such a group. Groups that the broker assigns have a type of their own,
-//! in `assigned::records`. Other types are skipped. We write what Kafka 4.3 writes (offsets in version
-//! 4, or 1 if they carry their own expiry; groups in version 3) and read every version.
+//! A key starts with the record type: 0 and 1 are committed offsets, 2 is the metadata of a classic group, 10
+//! is a member of a share group, and 11 is a share group. Consumer and streams groups have their own type,
+//! which `assigned::records` defines. Replay skips all other types.
+//!
+//! The coordinator reads every version, and writes the same versions as Kafka 4.3: offsets in version 4 (or 1
+//! if they have an explicit expiry), and groups in version 3.
 
 use bytes::Bytes;
 use highwater_protocol::Message;
@@ -17,7 +19,8 @@ use crate::coordinator::{Record, ReplayError};
 use crate::ids::PartitionIndex;
 use crate::time::Timestamp;
 
-/// The longest string of a non-flexible record; longer names are refused at the door.
+/// The maximum length of a string in a record of a non-flexible version. The coordinator rejects requests with
+/// longer names before it encodes any record.
 pub(super) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 const OFFSET_KEY: i16 = 1;
@@ -25,31 +28,31 @@ const GROUP_KEY: i16 = 2;
 const SHARE_MEMBER_KEY: i16 = 10;
 const SHARE_GROUP_KEY: i16 = 11;
 
-/// Whether records of this type are ours.
+/// Returns whether the group coordinator replays records of this type.
 pub(super) const fn is_own(record_type: i16) -> bool {
     matches!(record_type, 0..=GROUP_KEY | SHARE_MEMBER_KEY | SHARE_GROUP_KEY | super::assigned::records::TYPE)
 }
 
-/// The version of both values of share groups.
+/// The value version of both share group records and share member records.
 const SHARE_VALUE: i16 = 0;
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const OFFSET_VALUE: i16 = 4;
 const GROUP_VALUE: i16 = 3;
 
-/// A record of the log, understood.
+/// A decoded record of `__consumer_offsets`.
 #[derive(Debug)]
 pub(super) enum GroupRecord {
-    /// A group's last complete generation, or its deletion.
+    /// The last completed generation of a classic group. `metadata` is `None` in a tombstone.
     Group { group_id: String, metadata: Option<GroupMetadataValue> },
-    /// A committed offset, or its deletion.
+    /// A committed offset. `offset` is `None` in a tombstone.
     Offset { group_id: String, topic: String, partition: PartitionIndex, offset: Option<OffsetCommitValue> },
-    /// A share group, or its deletion.
+    /// The metadata of a share group. `metadata` is `None` in a tombstone.
     ShareGroup { group_id: String, metadata: Option<ShareGroupMetadataValue> },
-    /// A member of a share group, or its end.
+    /// A member of a share group. `member` is `None` in the tombstone that removes the member.
     ShareMember { group_id: String, member_id: String, member: Option<ShareGroupMemberMetadataValue> },
 }
 
-/// Understands a record of the log.
+/// Decodes a record of `__consumer_offsets`. Fails if the record is malformed or has an unknown type.
 pub(super) fn parse(record: &Record) -> Result<GroupRecord, ReplayError> {
     let kind = record.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes));
     match kind.ok_or(ReplayError::Malformed("a key without a type"))? {
@@ -88,17 +91,17 @@ fn value<M: Message>(bytes: &Bytes) -> Result<M, ReplayError> {
     }
 }
 
-/// The record that sets a group's metadata.
+/// Builds the record that stores a classic group's metadata.
 pub(super) fn group_record(group_id: &str, metadata: &GroupMetadataValue) -> Record {
     Record { key: group_key(group_id), value: Some(bytes(metadata, GROUP_VALUE)) }
 }
 
-/// The record that deletes a group.
+/// Builds the tombstone that deletes a classic group.
 pub(super) fn group_tombstone(group_id: &str) -> Record {
     Record { key: group_key(group_id), value: None }
 }
 
-/// The record that sets a committed offset.
+/// Builds the record that stores a committed offset.
 pub(super) fn offset_record(
     group_id: &str,
     topic: &str,
@@ -110,22 +113,22 @@ pub(super) fn offset_record(
     Record { key: offset_key(group_id, topic, partition), value: Some(bytes(offset, version)) }
 }
 
-/// The record that deletes a committed offset.
+/// Builds the tombstone that deletes a committed offset.
 pub(super) fn offset_tombstone(group_id: &str, topic: &str, partition: PartitionIndex) -> Record {
     Record { key: offset_key(group_id, topic, partition), value: None }
 }
 
-/// The record that sets a share group's epoch.
+/// Builds the record that stores a share group's epoch.
 pub(super) fn share_group_record(group_id: &str, metadata: &ShareGroupMetadataValue) -> Record {
     Record { key: share_group_key(group_id), value: Some(bytes(metadata, SHARE_VALUE)) }
 }
 
-/// The record that deletes a share group.
+/// Builds the tombstone that deletes a share group.
 pub(super) fn share_group_tombstone(group_id: &str) -> Record {
     Record { key: share_group_key(group_id), value: None }
 }
 
-/// The record that sets a member of a share group.
+/// Builds the record that stores a member of a share group.
 pub(super) fn share_member_record(
     group_id: &str,
     member_id: &str,
@@ -134,7 +137,7 @@ pub(super) fn share_member_record(
     Record { key: share_member_key(group_id, member_id), value: Some(bytes(member, SHARE_VALUE)) }
 }
 
-/// The record that ends a member of a share group.
+/// Builds the tombstone that removes a member from a share group.
 pub(super) fn share_member_tombstone(group_id: &str, member_id: &str) -> Record {
     Record { key: share_member_key(group_id, member_id), value: None }
 }
@@ -158,7 +161,7 @@ fn offset_key(group_id: &str, topic: &str, partition: PartitionIndex) -> Bytes {
 }
 
 fn bytes(message: &impl Message, version: i16) -> Bytes {
-    message.to_versioned_bytes(version).expect("requests with strings too long for a record are refused")
+    message.to_versioned_bytes(version).expect("requests with strings too long for a record are rejected")
 }
 
 #[cfg(test)]
@@ -281,7 +284,7 @@ mod tests {
         let record = share_member_record("g", "m", &member);
         assert_eq!(hex(&record.key), "000a00016700016d");
         assert_eq!(record.value.as_ref().map(hex).as_deref(), Some("0000000263032f6802027400"));
-        let parsed = parse(&record).expect("its own bytes");
+        let parsed = parse(&record).expect("an encoded record can be parsed");
         assert!(matches!(parsed, GroupRecord::ShareMember { member: Some(read), .. } if read == member));
     }
 

@@ -1,4 +1,4 @@
-//! How each reply of the group coordinator reports an error.
+//! Builds the error form of each reply of the group coordinator, for rejected requests and failed appends.
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -14,7 +14,8 @@ use super::{GroupReply, GroupRequest};
 use crate::ids::Token;
 
 impl GroupReply {
-    /// The same answer, but nothing of it happened.
+    /// Converts this reply into one that reports `error_code` for the same request. Used when the request's
+    /// records were not committed.
     pub(super) fn failed(self, error_code: ErrorCode) -> Self {
         match self {
             Self::JoinGroup(_) => Self::JoinGroup(JoinGroupResponse { error_code, ..Default::default() }),
@@ -59,7 +60,7 @@ impl GroupReply {
     }
 }
 
-/// The answer to a request that is not decided on.
+/// Builds the reply that rejects `request` with `error_code`, without planning the request.
 pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupReply {
     match request {
         GroupRequest::JoinGroup(_, request) => {
@@ -68,7 +69,8 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
         }
         GroupRequest::SyncGroup(..) => GroupReply::SyncGroup(SyncGroupResponse::default()).failed(error_code),
         GroupRequest::Heartbeat(..) => {
-            // Kafka tells a member of a loading group nothing but to go on
+            // Like Kafka, return no error while the coordinator is loading, so that the member continues to
+            // consume.
             let loading = error_code == ErrorCode::CoordinatorLoadInProgress;
             let error_code = if loading { ErrorCode::None } else { error_code };
             GroupReply::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
@@ -125,7 +127,8 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
     }
 }
 
-/// The answers to what a member waits for, as its group is dropped.
+/// Builds the error replies to a member's parked JoinGroup and SyncGroup requests, when the coordinator unloads
+/// the member's group.
 pub(super) fn abandoned(
     member_id: &str,
     join: Option<Token>,

@@ -1,8 +1,11 @@
-//! What a restored cluster has to change in the groups of a backup.
+//! Adjusts the groups of a backup when a cluster is restored from it.
 //!
-//! The partitions of a backup end at different moments, so a group may have committed an offset that its partition no longer
-//! reaches. New records would get that offset, and the group would skip them. The members go, too: a consumer that outlived the
-//! cluster then joins again and reads the lowered offsets, and a new one does not wait for sessions to expire.
+//! The partitions of a backup end at different points in time, so a group's committed offset can be beyond the
+//! end of the restored partition. The group would then skip the new records below that offset, so the restore
+//! lowers such offsets.
+//!
+//! The restore also removes all members. A consumer that outlived the old cluster then rejoins and fetches the
+//! lowered offsets, and a new consumer does not have to wait for old sessions to expire.
 
 use highwater_protocol::messages::{GroupMetadataValue, OffsetCommitValue};
 
@@ -11,24 +14,26 @@ use crate::coordinator::Record;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::time::Timestamp;
 
-/// A group's position that a restore moves back to the end of its partition.
+/// A group's offset that a restore lowers to the end offset of the restored partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoweredOffset {
-    /// The consumer group or share group.
+    /// The id of the consumer group or share group.
     pub group_id: String,
     /// The topic's name.
     pub topic: String,
     pub partition: PartitionIndex,
-    /// Where the backup has the group.
+    /// The group's offset in the backup.
     pub from: Offset,
-    /// The partition's end.
+    /// The group's new offset, which is the end offset of the restored partition.
     pub to: Offset,
 }
 
 impl GroupDurable {
-    /// The records that lower the offsets beyond their partition's end.
+    /// Returns a record and a description for each committed offset that must be lowered because it is beyond
+    /// the end of its partition.
     ///
-    /// `end_of` gets a topic's name, its id if the commit has one, and a partition. It gives `None` for a topic that is not restored.
+    /// `end_offset_of` receives a topic name, the topic id if the commit has one, and a partition index. It
+    /// returns the partition's end offset, or `None` if the topic is not restored.
     pub fn lower_offsets(
         &self,
         end_of: impl Fn(&str, Option<TopicId>, PartitionIndex) -> Option<Offset>,
@@ -42,7 +47,8 @@ impl GroupDurable {
                     let Some(to) = end_of(topic, topic_id, partition).filter(|end| *end < from) else {
                         continue;
                     };
-                    // The old epoch belongs to a record that is lost. A consumer that checked it would report a truncation.
+                    // The committed leader epoch belongs to a lost record. A consumer that validated it would
+                    // report a log truncation.
                     let value = OffsetCommitValue {
                         offset: to.0,
                         leader_epoch: LeaderEpoch::NONE.0,
@@ -64,7 +70,8 @@ impl GroupDurable {
         lowered
     }
 
-    /// The records that remove all members. The groups are empty from `now` on, so their offsets get their full retention.
+    /// Returns the records that remove all members from all groups. The groups count as empty since `now`, so
+    /// the retention period of their offsets starts again.
     pub fn remove_members(&self, now: Timestamp) -> Vec<Record> {
         let mut removals = Vec::new();
         for (group_id, group) in self.groups.iter().filter(|(_, group)| !group.members.is_empty()) {

@@ -1,4 +1,4 @@
-//! The durable state: groups and their offsets, as the log has them.
+//! The durable state of the group coordinator: the groups and offsets that result from replaying its log.
 
 use highwater_protocol::messages::{GroupMetadataValue, OffsetCommitValue};
 
@@ -13,23 +13,25 @@ use crate::sorted::SortedMap;
 /// The committed offsets of one group, by topic and partition.
 pub type TopicOffsets = SortedMap<String, SortedMap<PartitionIndex, OffsetCommitValue>>;
 
-/// What replaying a partition of `__consumer_offsets` gives.
+/// The groups and offsets that result from replaying one partition of `__consumer_offsets`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupDurable {
-    /// The last complete generation of each group.
+    /// The last completed generation of each classic group, by group id.
     pub groups: SortedMap<String, GroupMetadataValue>,
-    /// The committed offsets of each group that has some, whether or not it has members ("simple" groups).
+    /// The committed offsets by group id, including those of "simple" groups, which commit without having
+    /// members.
     pub offsets: SortedMap<String, TopicOffsets>,
-    /// The offsets of open transactions.
+    /// The offsets that open transactions have written, which take effect when the transaction commits.
     pub pending: PendingOffsets,
-    /// The share groups.
+    /// The logged state of the share groups, by group id.
     pub shares: SortedMap<String, ShareGroupDurable>,
-    /// The consumer and streams groups.
+    /// The logged state of the consumer groups and streams groups, by group id.
     pub assigned: SortedMap<String, AssignedDurable>,
 }
 
 impl GroupDurable {
-    /// Applies one record or marker; later ones win, whatever came before.
+    /// Applies one record or transaction marker. A later record always overrides an earlier one, regardless of
+    /// the previous state.
     pub(super) fn replay(&mut self, logged: Logged<&Record>) -> Result<(), ReplayError> {
         let (record, producer) = match logged {
             Logged::Record(record, producer) => (record, producer),
@@ -93,7 +95,8 @@ impl GroupDurable {
         }
     }
 
-    /// Leaves no empty maps behind, so that equal contents are equal states.
+    /// Removes a committed offset and any map that becomes empty, so that states with the same offsets compare
+    /// equal.
     fn remove_offset(&mut self, group_id: &str, topic: &str, partition: PartitionIndex) {
         let Some(topics) = self.offsets.get_mut(group_id) else { return };
         let Some(partitions) = topics.get_mut(topic) else { return };
@@ -106,7 +109,7 @@ impl GroupDurable {
         }
     }
 
-    /// A group's committed offset for a partition.
+    /// Returns a group's committed offset for a partition, if it has one.
     pub fn offset(
         &self,
         group_id: &str,
@@ -116,7 +119,8 @@ impl GroupDurable {
         self.offsets.get(group_id)?.get(topic)?.get(&partition)
     }
 
-    /// Whether the log knows the group at all.
+    /// Returns whether the log contains classic group metadata, committed offsets or pending transactional
+    /// offsets for this group id.
     pub fn knows(&self, group_id: &str) -> bool {
         self.groups.contains_key(group_id)
             || self.offsets.contains_key(group_id)

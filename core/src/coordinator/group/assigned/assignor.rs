@@ -1,6 +1,8 @@
-//! Spreads units over members: evenly first, then with the fewest moves, then near their data.
+//! The `uniform` and `range` assignors, which distribute units (partitions or tasks) over members. Their goals,
+//! in order of priority, are balance, the fewest moves, and locality of the data.
 //!
-//! It first decides how many units each member gets, and then which. Members are numbers here.
+//! An assignor first decides how many units each member receives (its quota), and then which units. It
+//! identifies members by index.
 
 use std::collections::VecDeque;
 
@@ -8,26 +10,31 @@ use super::records::PartitionOrTask;
 use super::{Partitions, Source};
 use crate::sorted::{SortedMap, SortedSet};
 
-/// Bounds the time for groups whose subscriptions overlap in long chains. Equal subscriptions need one round.
+/// The maximum number of balancing rounds, which bounds the running time for groups whose subscriptions overlap
+/// in long chains. Identical subscriptions need only one round.
 const ROUNDS_MAX: usize = 32;
 
-/// Where members are, and what they have.
+/// The assignor's input about a group: the location of each member, the current owners, and the locations of
+/// the data.
 pub(super) struct Seats<'a, 'p> {
-    /// Each member's rack or process.
+    /// The rack (consumer groups) or process id (streams groups) of each member, by member index.
     pub(super) places: Vec<Option<&'p str>>,
+    /// The index of the member that currently owns each partition or task.
     pub(super) holders: SortedMap<PartitionOrTask, usize>,
-    /// The places that have a unit's data.
+    /// Returns the racks or processes that store the data of a partition or task.
     pub(super) places_of: &'a dyn Fn(PartitionOrTask) -> Vec<&'p str>,
 }
 
-/// Units that the same members can take.
+/// A set of partitions or tasks for which the same members are eligible.
 pub(super) struct Pool {
     pub(super) members: Vec<usize>,
     pub(super) units: Vec<PartitionOrTask>,
 }
 
 impl Pool {
-    /// Pools with few members come first: their units have the least choice.
+    /// Builds one pool for each distinct set of subscribers, from tuples of topic, partition count and
+    /// subscriber indexes. Pools with fewer members come first, because their partitions have the fewest
+    /// candidates.
     pub(super) fn of_topics(topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Self> {
         let mut pools = SortedMap::<_, Vec<PartitionOrTask>>::new();
         for (source, partitions, members) in topics {
@@ -40,14 +47,15 @@ impl Pool {
     }
 }
 
-/// What one member has of one pool, and how many it shall have.
+/// The partitions or tasks that one member has from one pool, and the number (`quota`) that it should end up
+/// with.
 #[derive(Default)]
 struct Share {
     units: Vec<PartitionOrTask>,
     quota: usize,
 }
 
-/// A pool that is being assigned.
+/// The working state of the assignor while it assigns the partitions or tasks of one pool.
 struct Table {
     shares: SortedMap<usize, Share>,
     free: Vec<PartitionOrTask>,
@@ -71,10 +79,11 @@ impl Table {
     }
 
     fn share(&mut self, member: usize) -> &mut Share {
-        self.shares.get_mut(&member).expect("a member of the pool")
+        self.shares.get_mut(&member).expect("the member belongs to the pool")
     }
 
-    /// Gives `new` units to those with the least, then takes from those with the most. Returns whether it took any.
+    /// Raises the quotas of the least loaded members by `new_units` in total, then moves quota from the most
+    /// loaded to the least loaded members. Returns whether it moved any quota between members.
     fn level(&mut self, mut new: usize, loads: &mut [usize]) -> bool {
         let mut takers: SortedSet<_> = self.shares.keys().map(|member| (loads[*member], *member)).collect();
         let mut givers: SortedSet<_> =
@@ -102,7 +111,8 @@ impl Table {
         has_taken
     }
 
-    /// Members above their quota give up far units, and then those with high numbers: so they keep some of each topic.
+    /// Unassigns the units that exceed each member's quota: first those whose data is remote, then those with
+    /// the highest partition indexes, so that the member retains some partitions of each topic.
     fn shed(&mut self, seats: &Seats<'_, '_>) {
         for (member, share) in self.shares.iter_mut().filter(|(_, share)| share.units.len() > share.quota) {
             let is_far = |unit: PartitionOrTask| {
@@ -114,7 +124,8 @@ impl Table {
         self.free.sort_unstable();
     }
 
-    /// Deals the free units in turn: to members near them, and what is left to anybody.
+    /// Assigns the unassigned units round-robin: first to members that are located with the unit's data, then
+    /// the remainder to any member below its quota.
     fn deal(&mut self, seats: &Seats<'_, '_>) {
         let mut anybody: VecDeque<usize> = self.shares.keys().copied().collect();
         let mut near = SortedMap::<&str, VecDeque<usize>>::new();
@@ -130,10 +141,12 @@ impl Table {
             });
         }
         for unit in free {
-            assert!(self.offer(unit, &mut anybody), "the quotas add up to the units");
+            assert!(self.offer(unit, &mut anybody), "the quotas must add up to the number of units");
         }
     }
 
+    /// Assigns `unit` to the first member in `queue` that is below its quota, and moves that member to the
+    /// back. Returns `false` if all members are full.
     fn offer(&mut self, unit: PartitionOrTask, queue: &mut VecDeque<usize>) -> bool {
         while let Some(member) = queue.pop_front() {
             let share = self.share(member);
@@ -147,14 +160,15 @@ impl Table {
     }
 }
 
-/// Evens out the units of all pools together.
+/// Computes the `uniform` assignment, which balances the total number of partitions or tasks per member across
+/// all pools. Returns the target of each member, by index.
 pub(super) fn uniform(seats: &Seats<'_, '_>, pools: &[Pool]) -> Vec<Partitions> {
     let mut targets = vec![Partitions::new(); seats.places.len()];
     add(seats, pools, &mut targets);
     targets
 }
 
-/// As [`uniform`], for members that have other units already.
+/// Like [`assign_uniform`], but adds to existing `targets`, whose units count towards each member's load.
 pub(super) fn add(seats: &Seats<'_, '_>, pools: &[Pool], targets: &mut [Partitions]) {
     let mut loads: Vec<usize> = targets.iter().map(Partitions::len).collect();
     let mut tables: Vec<Table> = pools.iter().map(|pool| Table::new(seats, pool, &mut loads)).collect();
@@ -174,7 +188,8 @@ pub(super) fn add(seats: &Seats<'_, '_>, pools: &[Pool], targets: &mut [Partitio
     }
 }
 
-/// Evens out each topic. Topics with the same readers and as many partitions are spread alike, so that their keys can be joined.
+/// Computes the `range` assignment, which balances each topic separately. Topics with the same subscribers and
+/// partition count are assigned identically, so that consumers can join them by key.
 pub(super) fn range(seats: &Seats<'_, '_>, topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Partitions> {
     let mut alike = SortedMap::<_, Vec<Source>>::new();
     for (source, partitions, members) in topics {
@@ -182,7 +197,8 @@ pub(super) fn range(seats: &Seats<'_, '_>, topics: Vec<(Source, i32, Vec<usize>)
     }
     let mut targets = vec![Partitions::new(); seats.places.len()];
     for ((partitions, members), sources) in alike {
-        // The others follow the topic that has most owners.
+        // Assign the topic with the most currently owned partitions, and copy its assignment to the other
+        // topics.
         let owners = |source: &Source| {
             seats
                 .holders

@@ -1,5 +1,7 @@
-//! Classic members of a consumer group. None of them leads, and none waits for another: a JoinGroup is one step towards the
-//! member's target, SyncGroup tells the outcome, and Heartbeat calls it back when there is a next step.
+//! Serves the classic members of a consumer group. Such a group has no leader, and its members do not wait for
+//! each other. Each JoinGroup performs one reconciliation step towards the member's target assignment,
+//! SyncGroup returns the resulting assignment, and Heartbeat asks the member to rejoin when another step is
+//! possible.
 
 use std::sync::Arc;
 
@@ -19,16 +21,18 @@ use super::{AssignedGroup, Member, Partitions};
 use crate::metadata::MetadataImage;
 use crate::{guard, planted};
 
-/// A message of the classic consumer protocol. A newer version begins as the newest that we know.
+/// Decodes a subscription or assignment of the classic consumer protocol, or returns `None` if it is malformed.
+/// Later versions only append fields, so an unknown version is decoded as the newest supported one.
 pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok().filter(|version| *version >= 0)?;
-    // Some clients name a version whose fields they do not write.
+    // Some clients declare a version whose fields they do not write, so fall back to older versions.
     (0..=version.min(M::VERSIONS.max))
         .rev()
         .find_map(|version| M::decode(&mut Reader::new(&bytes.slice(2..)), version).ok())
 }
 
+/// Converts partitions that are listed by topic name into units. Skips topics that do not exist in `image`.
 pub(super) fn units_of(image: &MetadataImage, topics: &[ConsumerProtocolTopicPartition]) -> Partitions {
     let known = topics.iter().filter_map(|named| Some((image.topic(&named.topic)?.id, &named.partitions)));
     known
@@ -51,7 +55,8 @@ pub(super) fn classic_profile(
 }
 
 impl AssignedGroup {
-    /// The way back needs a protocol that all classic members have.
+    /// Returns whether every classic member supports `protocol`. A downgrade to a classic group needs such a
+    /// common protocol.
     pub(super) fn all_offer(&self, protocol: &str) -> bool {
         let mut offers = self.members.values().filter_map(|member| member.profile.protocols.as_ref());
         offers.all(|offers| offers.iter().any(|(name, _)| name == protocol))
@@ -70,7 +75,7 @@ impl AssignedGroup {
             assigned_partitions: topics.collect(),
             user_data: Some(Bytes::new()),
         };
-        assignment.to_versioned_bytes(0).expect("the names of topics are short")
+        assignment.to_versioned_bytes(0).expect("topic names fit into a protocol string")
     }
 
     fn classic_member(
@@ -90,6 +95,8 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
+    /// Handles a classic JoinGroup request to a consumer group, and performs one reconciliation step for the
+    /// member.
     pub(in super::super) fn join_assigned(
         &mut self,
         group: &mut AssignedGroup,
@@ -119,7 +126,7 @@ impl GroupPlanner<'_> {
             || !subscription.owned_partitions.is_empty()
             || member_id.len() > super::super::records::STRING_BYTES_MAX
         {
-            // One that was removed must learn that its partitions are lost (GC-03).
+            // A member that was removed must learn that it has lost its partitions (GC-03).
             group.identify(&member_id, instance_id.as_deref()).map_err(|(code, _)| code)?;
         }
         let profile = Profile {
@@ -132,9 +139,10 @@ impl GroupPlanner<'_> {
         };
         group.learn(environment);
         self.enrol(group, &member_id, profile).map_err(|(code, _)| code)?;
-        // Each further step costs a classic member a pause.
+        // Skip the assignment interval, because each additional rebalance pauses a classic member.
         group.target.hurry();
-        // A cooperative member goes on reading while it joins (KIP-429). An eager one has let go, and lists nothing.
+        // A cooperative member continues to consume while it joins (KIP-429). An eager member has already
+        // revoked all partitions, and lists none.
         let owned = planted!(CooperativeMemberOwns, &[][..], &subscription.owned_partitions[..]);
         self.reconcile(group, &member_id, JOINS, Some(&units_of(&environment.image, owned)));
         Ok(JoinGroupResponse {
@@ -146,6 +154,7 @@ impl GroupPlanner<'_> {
         })
     }
 
+    /// Handles a classic SyncGroup request to a consumer group, and returns the member's current assignment.
     pub(in super::super) fn sync_assigned(
         &mut self,
         group: &AssignedGroup,
@@ -156,7 +165,8 @@ impl GroupPlanner<'_> {
             request.group_instance_id.as_deref(),
             request.generation_id,
         )?;
-        // A new coordinator gets the names of topics with the next join.
+        // After a failover the coordinator lacks the topic names until the next JoinGroup supplies the
+        // metadata.
         group.environment.as_ref().ok_or(ErrorCode::RebalanceInProgress)?;
         self.keep_alive(group, &request.member_id);
         Ok(SyncGroupResponse {
@@ -167,6 +177,8 @@ impl GroupPlanner<'_> {
         })
     }
 
+    /// Handles a classic Heartbeat request to a consumer group. Returns `REBALANCE_IN_PROGRESS` if the member
+    /// must rejoin.
     pub(in super::super) fn heartbeat_assigned(
         &mut self,
         group: &mut AssignedGroup,
@@ -184,7 +196,8 @@ impl GroupPlanner<'_> {
         if must_join { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
     }
 
-    /// Administrators remove members of any protocol in this way, and name static ones by their instance id alone.
+    /// Removes one member that a LeaveGroup request names from a consumer or streams group. Administrators use
+    /// this request for members of any protocol, and may identify a static member by its instance id alone.
     pub(in super::super) fn leave_assigned(
         &mut self,
         group: &mut AssignedGroup,

@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat (KIP-848).
+//! Plans ConsumerGroupHeartbeat requests (KIP-848), and matches subscription patterns against topic names.
 
 use std::sync::Arc;
 
@@ -16,12 +16,13 @@ use crate::metadata::MetadataImage;
 use crate::pattern::{Pattern, PatternError, PatternLimits};
 use crate::sorted::SortedSet;
 
-/// What the coordinator makes of a heartbeat.
+/// The coordinator's reply to a ConsumerGroupHeartbeat request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConsumerAnswer {
-    /// This is for the member.
+    /// The response to send to the member.
     Response(ConsumerGroupHeartbeatResponse),
-    /// Nothing has happened: ask again with the [`Matches`] of this pattern. So no pattern runs under the coordinator's lock.
+    /// The coordinator has not processed the heartbeat. The broker must compute the [`PatternMatches`] of this
+    /// pattern and retry with them, so that no pattern is evaluated under the coordinator's lock.
     Match(String),
 }
 
@@ -31,16 +32,18 @@ impl ConsumerAnswer {
     }
 }
 
-/// The topics whose whole names fit a pattern.
+/// The topics whose entire names match a subscription pattern, in one metadata image.
 #[derive(Clone, Debug)]
 pub struct Matches {
     pattern: String,
+    /// The offset of the metadata image against which the pattern was matched.
     seen: Offset,
     pub(super) topics: SortedSet<String>,
 }
 
 impl Matches {
-    /// Looks among the topics that the member may see. The error says what is wrong with the pattern.
+    /// Matches `pattern` against the topics in `image` for which `is_visible` returns `true`, which are those
+    /// that the member is authorized to see. The error explains why the pattern is invalid.
     pub fn find(
         pattern: String,
         image: &MetadataImage,
@@ -52,17 +55,19 @@ impl Matches {
     }
 }
 
-/// As [`Matches::find`], one topic at a time, for whoever has other work in between.
+/// An incremental form of [`PatternMatches::find`] that tests one topic per step, so that the caller can yield
+/// to other work in between.
 #[derive(Debug)]
 pub struct Matching {
     whole: Pattern,
-    /// The first topic that was not looked at.
+    /// The name of the next topic to test, or `None` once all topics have been tested.
     next: Option<Arc<str>>,
     found: Matches,
 }
 
 impl Matching {
-    /// Compiles the pattern. The error says what is wrong with it.
+    /// Compiles the pattern and prepares to test the topics of `image`. The error explains why the pattern is
+    /// invalid.
     pub fn begin(pattern: String, image: &MetadataImage) -> Result<Self, String> {
         let whole = Pattern::compile(&pattern, PatternLimits::CLIENT).map_err(|error| match error {
             PatternError::TooLong(bytes_max) => format!("The pattern is longer than {bytes_max} bytes."),
@@ -74,9 +79,10 @@ impl Matching {
         Ok(Self { whole, next, found: Matches { topics: SortedSet::new(), seen: image.offset(), pattern } })
     }
 
-    /// Looks at the next topic of the image with which it began. Returns whether there are more.
+    /// Tests the next topic, and returns whether more topics remain. `image` must be the metadata image with
+    /// which the matcher was started.
     pub fn step(&mut self, image: &MetadataImage, shows: impl Fn(&str) -> bool) -> bool {
-        assert_eq!(image.offset(), self.found.seen, "all topics are of one image");
+        assert_eq!(image.offset(), self.found.seen, "all steps must use the same metadata image");
         let Some(name) = self.next.take() else { return false };
         if self.whole.matches(&name) && shows(&name) {
             self.found.topics.insert(name.to_string());
@@ -85,15 +91,18 @@ impl Matching {
         self.next.is_some()
     }
 
-    /// The topics that fit, once all were looked at.
+    /// Returns the matching topics.
+    ///
+    /// # Panics
+    /// If some topics have not been tested yet.
     pub fn finish(self) -> Matches {
-        assert!(self.next.is_none(), "a group would lose the topics that were not looked at");
+        assert!(self.next.is_none(), "a group would lose the topics that were not tested");
         self.found
     }
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a ConsumerGroupHeartbeat.
+    /// Plans a ConsumerGroupHeartbeat request.
     pub(in super::super) fn consumer_heartbeat(
         &mut self,
         groups: &mut Groups,
@@ -154,7 +163,7 @@ impl GroupPlanner<'_> {
             self.take_matches(group, matches);
         }
         let is_news = self.reconcile(group, beat.member_id, beat.epoch, owned.as_ref());
-        // A client says everything again when it has missed an answer.
+        // A client that missed a response sends all fields again, and needs its assignment again.
         let is_full = owned.is_some() && beat.rebalance_timeout_ms >= 0;
         let current = &group.members[beat.member_id].current;
         let topic =
@@ -169,6 +178,8 @@ impl GroupPlanner<'_> {
         })
     }
 
+    /// Stores the matches of a pattern if they are newer than the stored ones, and starts a new epoch if the
+    /// set of topics changed.
     fn take_matches(&mut self, group: &mut AssignedGroup, matches: &Matches) {
         if group.patterns.get(&matches.pattern).is_some_and(|known| known.seen >= matches.seen) {
             return;
@@ -181,7 +192,8 @@ impl GroupPlanner<'_> {
     }
 }
 
-/// The member's pattern, if nobody has matched it against these metadata.
+/// Returns the member's subscription pattern if it still has to be matched against the heartbeat's metadata
+/// image. Returns `None` if the matches are up to date, or the member has no pattern or is leaving.
 fn unmatched(
     group: Option<&AssignedGroup>,
     beat: &Beat<'_>,

@@ -1,4 +1,4 @@
-//! Groups that the broker assigns, as operators see them.
+//! Describes and lists consumer groups and streams groups for administrative requests.
 
 use std::sync::Arc;
 
@@ -20,13 +20,15 @@ use crate::metadata::MetadataImage;
 use crate::time::Instant;
 
 impl Member {
+    /// Returns the member epoch to report in descriptions, which is -2 for a static member that has left
+    /// temporarily.
     pub(super) const fn shown_epoch(&self) -> i32 {
         if self.current.is_away { BACK_SOON } else { self.current.epoch }
     }
 }
 
 impl AssignedGroup {
-    /// Kafka's name of the group's state.
+    /// Returns Kafka's name for the group's current state.
     pub(super) fn state(&self) -> &'static str {
         let states = [
             (self.is_empty(), "Empty"),
@@ -41,12 +43,14 @@ impl AssignedGroup {
         self.header.epoch - i32::from(!self.target.is_current && !self.is_empty())
     }
 
-    /// The metadata of the last request of a member. A new coordinator has had none, and knows no topic.
+    /// Returns the newest metadata image that a member's request supplied. After a failover, the image is empty
+    /// until the first such request.
     pub(super) fn last_image(&self) -> Arc<MetadataImage> {
         self.environment.as_ref().map(|environment| environment.image.clone()).unwrap_or_default()
     }
 
-    /// The partitions that are read for these units.
+    /// Returns the topic partitions, with topic names, that the active `units` consume. A streams task yields
+    /// one partition of each input topic.
     pub(super) fn named<'a>(
         &self,
         image: &MetadataImage,
@@ -82,7 +86,7 @@ impl AssignedGroup {
         }
     }
 
-    /// For ConsumerGroupDescribe.
+    /// Describes the group for ConsumerGroupDescribe. Fails with `GROUP_ID_NOT_FOUND` for a streams group.
     pub(in super::super) fn as_consumer_group(
         &self,
         image: &MetadataImage,
@@ -115,7 +119,8 @@ impl AssignedGroup {
         })
     }
 
-    /// For our own commands, which ask for groups of all types with DescribeGroups.
+    /// Describes the group in the format of DescribeGroups, which Highwater's own commands use for groups of
+    /// all types.
     pub(in super::super) fn described(&self, image: &MetadataImage, now: Instant) -> DescribedGroup {
         let member = |(id, member): (&String, &Member)| DescribedGroupMember {
             member_id: id.clone(),

@@ -1,4 +1,5 @@
-//! From the log to groups, and the checks that the two agree.
+//! Loads consumer groups and streams groups from the durable state, and checks that the groups in memory agree
+//! with the log.
 
 use super::super::audit::{same, session};
 use super::super::{GroupPlanner, GroupTimer, Groups, records};
@@ -7,8 +8,11 @@ use super::streams::Application;
 use super::{AssignedDurable, AssignedGroup, Member};
 
 impl GroupPlanner<'_> {
-    /// Takes up the groups of the log. A change of protocol may have been cut between two batches: the header decides, and what is
-    /// left of the other side is deleted.
+    /// Loads the logged consumer groups and streams groups, and arms their timers.
+    ///
+    /// A failover may have interrupted a protocol migration between two batches. If the group has a header
+    /// record, this function deletes the leftover classic record; otherwise it deletes the leftover member
+    /// records.
     pub(in super::super) fn resume_assigned(&mut self, groups: &mut Groups) {
         for (id, logged) in &self.durable.assigned {
             let Some(header) = logged.header else {
@@ -35,7 +39,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Deletes the records of a group with these members. Its offsets stay.
+    /// Appends tombstones for a consumer or streams group and the given members. The group's committed offsets
+    /// are retained.
     pub(in super::super) fn erase<'m>(
         &mut self,
         group_id: &str,
@@ -48,7 +53,8 @@ impl GroupPlanner<'_> {
 }
 
 impl AssignedGroup {
-    /// The target and all that it is computed from come back with the next heartbeats.
+    /// Compares this group with the one `reloaded` from the log, and describes the first difference in the
+    /// error. Ignores the target assignment and its inputs, which the next heartbeats restore.
     pub(in super::super) fn compare(&self, reloaded: &Self) -> Result<(), String> {
         let Self {
             header,
@@ -78,7 +84,8 @@ impl AssignedGroup {
         )
     }
 
-    /// Without one of these, a dead or stuck member would keep its partitions for ever.
+    /// Returns the timers that must be armed for this group. If one were missing, a dead or stuck member would
+    /// own its partitions forever.
     pub(in super::super) fn deadlines(&self) -> impl Iterator<Item = GroupTimer> {
         let is_awaited =
             |member: &Member| member.awaited_since.is_some() || !member.current.revoking.is_empty();
@@ -89,12 +96,12 @@ impl AssignedGroup {
     }
 
     pub(in super::super) fn assert_logged(&self, logged: Option<&AssignedDurable>) {
-        let logged = logged.expect("a group that the broker assigns is logged");
+        let logged = logged.expect("a consumer or streams group must be logged");
         assert_eq!(logged.header, Some(self.header));
-        assert!(self.members.keys().eq(logged.profiles.keys()), "members are logged");
+        assert!(self.members.keys().eq(logged.profiles.keys()), "the members must match the log");
         for (id, Member { current, .. }) in &self.members {
-            assert!(logged.current.get(id).is_none_or(|logged| logged == current), "holdings are logged");
-            assert!(current.epoch <= self.header.epoch, "no member is ahead of its group");
+            assert!(logged.current.get(id).is_none_or(|logged| logged == current), "assignments must match the log");
+            assert!(current.epoch <= self.header.epoch, "a member epoch must not exceed the group epoch");
         }
         let active = self.holders.iter().map(|(unit, _)| unit).filter(|unit| unit.role == Role::Active);
         assert!(active.is_sorted_by(|a, b| a < b), "a partition has one owner (O22)");

@@ -1,4 +1,5 @@
-//! How a member comes, stays and goes, whichever protocol it speaks.
+//! Membership in consumer groups and streams groups: joining, validating heartbeats, leaving and timing out.
+//! All protocols share this code.
 
 use crate::time::from_millis;
 use highwater_protocol::ErrorCode;
@@ -12,14 +13,16 @@ use super::{ApiError, AssignedGroup, HeartbeatContext, Member, Partitions, inval
 use crate::coordinator::{Record, batch_bytes};
 use crate::{guard, planted};
 
-/// The epoch with which a member joins.
+/// The member epoch that a heartbeat carries to join the group.
 pub(super) const JOINS: i32 = 0;
-/// The epoch with which a static member stops for a moment. With -1 any member leaves.
+/// The member epoch that a static member sends to leave the group temporarily. With epoch -1, any member leaves
+/// permanently.
 pub(super) const BACK_SOON: i32 = -2;
-/// How often a member asks while it waits for partitions.
+/// The maximum heartbeat interval for a member that is waiting for its target assignment or for internal
+/// topics.
 const WAITING_INTERVAL_MS: i32 = 500;
 
-/// What the heartbeats of both protocols have.
+/// The fields that ConsumerGroupHeartbeat and StreamsGroupHeartbeat requests have in common.
 pub(super) struct Beat<'a> {
     pub(super) context: &'a HeartbeatContext,
     pub(super) group_id: &'a str,
@@ -52,7 +55,8 @@ impl Beat<'_> {
         }
     }
 
-    /// What is known of the member, with what this heartbeat adds. One that joins says everything anew.
+    /// Returns the member's stored profile, updated with the fields that this heartbeat sets. A joining member
+    /// starts from an empty profile, because it sends all fields.
     pub(super) fn profile(&self, group: &AssignedGroup) -> Profile {
         let known = group.members.get(self.member_id).filter(|_| self.epoch != JOINS);
         let known = known.map(|member| member.profile.clone()).unwrap_or_default();
@@ -75,7 +79,8 @@ pub(super) fn unknown(group_id: &str, member_id: &str) -> ApiError {
 }
 
 impl AssignedGroup {
-    /// The member for which a request speaks: by its id, and if it names an instance id, as its present holder.
+    /// Returns the member with `member_id`. If the request names an instance id, the member must be its current
+    /// owner; otherwise the request is fenced.
     pub(super) fn identify(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member, ApiError> {
         if let Some(instance_id) = instance_id {
             let holder = self.instances.get(instance_id).ok_or_else(|| unknown(&self.id, member_id))?;
@@ -89,7 +94,8 @@ impl AssignedGroup {
         self.members.get(member_id).ok_or_else(|| unknown(&self.id, member_id))
     }
 
-    /// A member names its epoch. After lost answers it names an older one, and must not claim what it has lost since.
+    /// Validates the member epoch of a heartbeat. After lost responses a member sends an older epoch, which is
+    /// accepted only if the member reports no partition that it has lost since.
     fn check_epoch(&self, beat: &Beat<'_>, owned: Option<&Partitions>) -> Result<(), ApiError> {
         let current = &self.identify(beat.member_id, beat.instance_id)?.current;
         let is_modest = |owned: &Partitions| {
@@ -107,7 +113,8 @@ impl AssignedGroup {
         Err((ErrorCode::FencedMemberEpoch, why))
     }
 
-    /// When the member shall ask next.
+    /// Returns the interval until the member's next heartbeat, which is shortened while the member waits for
+    /// its target assignment or for internal topics.
     pub(super) fn heartbeat_interval_ms(&self, beat: &Beat<'_>) -> i32 {
         let member = &self.members[beat.member_id];
         let waits = !member.has_its_target() || (!self.target.is_current && member.target.is_empty());
@@ -117,7 +124,8 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
-    /// Lets a member in, or checks one that is in, and takes its profile.
+    /// Validates the epoch of a member that is not joining, then stores the heartbeat's metadata and adds or
+    /// updates the member.
     pub(super) fn receive(
         &mut self,
         group: &mut AssignedGroup,
@@ -132,7 +140,8 @@ impl GroupPlanner<'_> {
         self.enrol(group, beat.member_id, profile)
     }
 
-    /// Adds a member, or changes its profile.
+    /// Adds a member or updates its profile, and renews its session. Starts a new group epoch if the change
+    /// affects the assignment.
     pub(super) fn enrol(
         &mut self,
         group: &mut AssignedGroup,
@@ -161,6 +170,7 @@ impl GroupPlanner<'_> {
         Ok(())
     }
 
+    /// Returns `record` if it fits into one batch of `__consumer_offsets`, and `INVALID_REQUEST` otherwise.
     pub(super) fn fitting(&self, record: Record) -> Result<Record, ApiError> {
         if batch_bytes([&record]) > self.config.append_bytes_max {
             return invalid(
@@ -170,7 +180,11 @@ impl GroupPlanner<'_> {
         Ok(record)
     }
 
-    /// Takes out the member whose place this one gets: itself, or the last holder of its instance id.
+    /// Removes and returns the member whose state the joining or updated member inherits: the member with the
+    /// same id, or the previous owner of its instance id. Returns `None` for a new member.
+    ///
+    /// Fails if the group is full, if the instance id is still in use, or if the member tries to change its
+    /// instance id.
     fn vacate(
         &mut self,
         group: &mut AssignedGroup,
@@ -191,7 +205,8 @@ impl GroupPlanner<'_> {
             }
             return Ok(None);
         };
-        // The classic protocol has no word for "back soon": there the newer process wins.
+        // The classic protocol cannot announce a temporary leave, so if either member is classic, the newer
+        // process takes over the instance id.
         let old = &group.members[&holder];
         if !(old.current.is_away || old.is_classic() || profile.protocols.is_some()) {
             let why = format!("Member {holder} at {} still has this instance id.", old.profile.client_host);
@@ -201,7 +216,8 @@ impl GroupPlanner<'_> {
         Ok(Some(Member { awaited_since: None, ..group.take(&holder) }))
     }
 
-    /// A member leaves, for good or for a moment.
+    /// Handles a heartbeat with a negative epoch: marks a static member as offline for epoch -2, and otherwise
+    /// removes the member.
     pub(super) fn depart(&mut self, group: &mut AssignedGroup, beat: &Beat<'_>) -> Result<(), ApiError> {
         let member = group.identify(beat.member_id, beat.instance_id)?;
         if beat.epoch == BACK_SOON {
@@ -215,6 +231,7 @@ impl GroupPlanner<'_> {
         Ok(())
     }
 
+    /// Removes a member whose session timeout or rebalance timeout has expired.
     pub(in super::super) fn assigned_timeout(&mut self, group: &mut AssignedGroup, timer: &GroupTimer) {
         let (GroupTimer::Session { member_id, .. } | GroupTimer::Release { member_id, .. }) = timer else {
             return;
@@ -235,7 +252,7 @@ impl GroupPlanner<'_> {
 
     pub(in super::super) fn dismiss(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
         group.take(member_id);
-        // The epoch first: no other member may get these partitions in the old one.
+        // Log the new epoch first, so that no other member can receive these partitions in the old epoch.
         self.change(group, member_id, cause);
         self.erase_member(&group.id, member_id);
         group.application.touch();
@@ -261,7 +278,8 @@ impl GroupPlanner<'_> {
     }
 }
 
-/// Why a new profile needs a new assignment, if it does.
+/// Returns the reason why the change from the `old` to the `new` member profile requires a new assignment, or
+/// `None` if it does not.
 fn difference(old: &Profile, new: &Profile) -> Option<&'static str> {
     let causes = [
         (old.topics != new.topics || old.pattern != new.pattern, "changed its subscription"),

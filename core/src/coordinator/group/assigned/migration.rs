@@ -1,5 +1,6 @@
-//! A group changes its type: any type while it is empty, and between classic and consumer while its members go on reading.
-//! Epochs and generations continue each other, and offsets stay.
+//! Converts a group to another type. An empty group can change between classic, consumer and streams, and a
+//! group with members can migrate between classic and consumer while they continue to consume. The epoch
+//! continues from the generation and vice versa, and committed offsets are retained.
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -15,11 +16,13 @@ use super::{ApiError, AssignedGroup, Environment, Member};
 use crate::coordinator::batch_bytes;
 use crate::{guard, planted};
 
-/// Assignors whose members need nothing but partitions from their leader.
+/// The classic assignors whose members need only a list of partitions from the leader, so that an upgrade to a
+/// consumer group can discard the assignment's user data.
 const PLAIN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 impl GroupPlanner<'_> {
-    /// The group of a heartbeat. For a member that joins it is created, or made of another type.
+    /// Returns the consumer or streams group that a heartbeat addresses. For a joining member, creates the
+    /// group or converts an existing group of another type if necessary.
     pub(super) fn group_for<'g>(
         &mut self,
         groups: &'g mut Groups,
@@ -56,10 +59,11 @@ impl GroupPlanner<'_> {
             self.found(&mut group);
             groups.replace(id, group);
         }
-        Ok(groups.get_mut(id).expect("it was there, or was made"))
+        Ok(groups.get_mut(id).expect("the group existed or was just created"))
     }
 
-    /// Logs a new group. Its header comes behind its members, and makes them count.
+    /// Logs a newly created or converted group, and arms the timers of its members. The header record follows
+    /// the member records, which take effect only once the header exists.
     fn found(&mut self, group: &mut AssignedGroup) {
         for (id, member) in &group.members {
             self.plan.append(RecordKey::Profile(id.clone()).record(&group.id, &member.profile));
@@ -78,8 +82,9 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Makes a classic group of one that has classic members only. It waits until all have the same epoch, which is then their
-    /// generation: so nobody loses a commit.
+    /// Converts a consumer or streams group into a classic group if it is empty or has only classic members,
+    /// and otherwise does nothing. The conversion waits until all members have the same epoch, which becomes
+    /// their generation, so that no offset commit is rejected.
     pub(in super::super) fn downgrade(&mut self, groups: &mut Groups, group_id: &str) {
         let Some(group) = groups.get_mut::<AssignedGroup>(group_id) else { return };
         let may = group.is_empty() || group.environment.as_ref().is_some_and(|it| it.config.may_downgrade);
@@ -101,7 +106,8 @@ impl GroupPlanner<'_> {
 }
 
 impl AssignedGroup {
-    /// Takes over the members of a classic group with what they own.
+    /// Imports the members of the classic group `old`, with the partitions that they own. Fails if the group
+    /// cannot be upgraded in its current state.
     fn adopt(&mut self, old: &ClassicGroup, environment: &Environment) -> Result<(), ApiError> {
         self.header.epoch = old.generation.max(0);
         let refusal = |why: &str| {
@@ -118,7 +124,7 @@ impl AssignedGroup {
             }
             _ if !old.uses_consumer_protocol() => return Err(refusal("they are no consumers")),
             ClassicGroupState::Stable => {}
-            // Only between two rebalances is it known who owns what. Clients ask again after this error.
+            // Partition ownership is only known between rebalances. Clients retry after this error.
             _ => {
                 return Err((
                     ErrorCode::CoordinatorLoadInProgress,
@@ -147,7 +153,8 @@ impl AssignedGroup {
                 Member { profile: profile.clone(), current, target, ..Member::default() },
             );
         }
-        // Between the two rounds of a cooperative rebalance, members still own what is assigned to nobody.
+        // Between the two rounds of a cooperative rebalance, members still own partitions that are assigned to
+        // no member.
         for (member, (_, subscription, _)) in &read {
             let owned = planted!(UpgradeKeepsRevoking, &[][..], &subscription.owned_partitions[..]);
             let revoking = free(self, owned);
@@ -186,7 +193,8 @@ impl AssignedGroup {
             protocol_type: CONSUMER.to_owned(),
             generation: self.header.epoch - planted!(DowngradeKeepsEpoch, 1, 0),
             protocol: protocol.cloned(),
-            // No member knows that it leads. Without a leader here, a new coordinator rebalances, too.
+            // No member knows that it is the leader. A record without a leader makes the group rebalance, also
+            // after a failover.
             leader: None,
             current_state_timestamp: self.header.since_ms,
             members: self.members.iter().map(member).collect(),
@@ -194,6 +202,8 @@ impl AssignedGroup {
     }
 }
 
+/// Decodes a classic member's subscription and assignment. Returns `None` if either is malformed, or if a
+/// custom assignor relies on user data in the assignment.
 fn read_member(
     member: &classic::Member,
     protocol: &str,

@@ -1,14 +1,30 @@
-//! Groups that the broker assigns: consumer groups (KIP-848) and streams groups (KIP-1071).
+//! Broker-assigned groups: consumer groups (KIP-848) and streams groups (KIP-1071), whose assignment the
+//! coordinator computes.
+//!
+//! A *unit* is the thing that is assigned: a partition of a topic, or a task of a subtopology. Its *source* is
+//! that topic or subtopology.
 //!
 //! ```text
-//!  members or topics change ─▶ new epoch ─▶ target ─▶ each member, with its own heartbeats:
-//!                                                     lets go ─▶ gets the epoch ─▶ gets what has become free
+//!  members or topics change ─▶ new epoch ─▶ target assignment ─▶ each member, through its own heartbeats:
+//!  revokes units ─▶ enters the new epoch ─▶ receives the units that others have released
 //! ```
 //!
-//! Both kinds share `membership`, `target` and `reconcile`; `consumer` and `streams` translate their requests. Classic
-//! members take part through `classic_members` while a group changes its protocol (`migration`).
+//! Both group types share the modules `membership`, `target` and `reconcile`; `consumer` and `streams`
+//! translate their requests. Classic members take part through `classic_members` while a group changes its
+//! protocol (`migration`).
 //!
-//! Logged are the members and what each holds. The target follows from these, so a new coordinator computes it again.
+//! The log contains the members and their current assignments. The target assignment is derived from them, so a
+//! new coordinator recomputes it.
+//!
+//! A group's state is not stored but derived. The first row that applies determines it:
+//!
+//! | state | condition |
+//! | --- | --- |
+//! | `Empty` | The group has no members. |
+//! | `NotReady` | The topics of a streams group are missing or incorrectly partitioned. |
+//! | `Assigning` | The target assignment is out of date. |
+//! | `Reconciling` | A member has not reached the group epoch or its target assignment. |
+//! | `Stable` | None of the above. |
 
 mod assignor;
 mod classic_members;
@@ -38,62 +54,74 @@ pub use consumer::{ConsumerAnswer, Matches, Matching};
 pub use records::AssignedDurable;
 pub use streams::StreamsAnswer;
 
-/// A topic's id, or a subtopology's place in its topology.
+/// Identifies the topic or subtopology to which a partition or task belongs: a topic id, or the index of a
+/// subtopology in its topology.
 type Source = u128;
+/// A set of partitions or tasks, such as the assignment of one member.
 type Partitions = SortedSet<PartitionOrTask>;
+/// An error code and the error message for the client.
 type ApiError = (ErrorCode, String);
 
-/// What a group needs to know of its cluster.
+/// The cluster metadata and settings that a consumer or streams group needs to compute assignments. Requests
+/// carry them to the coordinator.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Environment {
-    /// Topics and racks.
+    /// The metadata image, which supplies the topics and the racks of their replicas.
     pub image: Arc<MetadataImage>,
     /// The group's settings.
     pub config: AssignedGroupConfig,
 }
 
-/// The only floats of an image are quotas, and those are finite.
+/// Equality is total, because the only floats in a metadata image are quotas, which are finite.
 impl Eq for Environment {}
 
-/// Who sent a heartbeat, and in which cluster.
+/// The information that accompanies a consumer or streams heartbeat: the identity of the client, and the
+/// cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatContext {
-    /// From the request header; empty if the client has none.
+    /// The client id from the request header, or an empty string if the client sent none.
     pub client_id: String,
-    /// Where the client connected from, as `/address`.
+    /// The client's address, in the form `/address`.
     pub client_host: String,
-    /// An id for a member without one, in versions where members do not make their own.
+    /// The id to give to a joining member that has none. `None` in API versions in which members generate their
+    /// own ids.
     pub member_uuid: Option<Uuid>,
-    /// The topics of the member's pattern, after the coordinator has asked for them.
+    /// The topics that match the member's subscription pattern. The broker sets this field when it retries a
+    /// heartbeat for which the coordinator requested the matches.
     pub matches: Option<Matches>,
-    /// Topics and settings.
+    /// The cluster metadata and the group's settings.
     pub environment: Arc<Environment>,
 }
 
-/// A group as it is now.
+/// The in-memory state of a consumer group or streams group.
 #[derive(Debug, Default)]
 pub(super) struct AssignedGroup {
     id: String,
     header: Header,
     members: SortedMap<String, Member>,
-    /// The member of each instance id.
+    /// Maps the instance id of each static member to its member id.
     instances: SortedMap<String, String>,
-    /// Who holds which unit, also while letting go of it.
+    /// An index of each partition or task with the id of a member that owns it, including members that are
+    /// still revoking it.
     holders: SortedSet<(PartitionOrTask, String)>,
-    /// As of the last request. A new coordinator has none.
+    /// The newest metadata and settings that a member's request supplied. `None` after a failover until the
+    /// first such request, and in an empty group.
     environment: Option<Arc<Environment>>,
+    /// The topics that match each subscription pattern, by pattern.
     patterns: SortedMap<String, Matches>,
     target: target::Basis,
     application: streams::Application,
     history: History,
 }
 
+/// A member of a consumer group or streams group.
 #[derive(Debug, Default)]
 struct Member {
     profile: Profile,
     current: CurrentAssignment,
     target: Partitions,
-    /// Since when the group waits for it to let go, or to join again.
+    /// The time since which the group has been waiting for this member to revoke partitions or to rejoin.
+    /// `None` if the group is not waiting for the member.
     awaited_since: Option<Instant>,
     progress: streams::Progress,
 }
@@ -117,7 +145,7 @@ impl AssignedGroup {
         self.members.contains_key(member_id)
     }
 
-    /// Kafka's name of the group's type.
+    /// Returns Kafka's name for the group's type.
     const fn type_name(&self) -> &'static str {
         match self.header.kind {
             Kind::Consumer => "consumer",
@@ -125,6 +153,8 @@ impl AssignedGroup {
         }
     }
 
+    /// Returns whether the group is empty, or the target assignment is up to date and every member has reached
+    /// it.
     fn is_settled(&self) -> bool {
         let present = || self.members.values().filter(|member| !member.current.is_away);
         self.is_empty()
@@ -134,7 +164,7 @@ impl AssignedGroup {
     }
 
     fn member_mut(&mut self, member_id: &str) -> &mut Member {
-        self.members.get_mut(member_id).expect("the member was looked up before")
+        self.members.get_mut(member_id).expect("the member was looked up earlier")
     }
 
     fn insert(&mut self, member_id: &str, member: Member) {
@@ -144,7 +174,7 @@ impl AssignedGroup {
     }
 
     fn take(&mut self, member_id: &str) -> Member {
-        let member = self.members.remove(member_id).expect("the member was looked up before");
+        let member = self.members.remove(member_id).expect("the member was looked up earlier");
         if let Some(instance_id) = &member.profile.instance_id {
             self.instances.remove(instance_id);
         }
@@ -154,7 +184,7 @@ impl AssignedGroup {
         member
     }
 
-    /// Those who hold this partition or task, in any role.
+    /// Iterates over the role and member id of each member that owns this partition or task, in any role.
     fn holders_of(&self, unit: PartitionOrTask) -> impl Iterator<Item = (Role, &str)> {
         let first = unit.with(Role::Active);
         let holders = self.holders.range((first, String::new())..);
@@ -164,7 +194,8 @@ impl AssignedGroup {
     }
 }
 
-/// The partitions of each source among units that are in order.
+/// Groups the partition indexes of the `units` that have `role` by their topic or subtopology. `units` must be
+/// sorted.
 fn by_source<'a>(
     units: impl IntoIterator<Item = &'a PartitionOrTask>,
     role: Role,

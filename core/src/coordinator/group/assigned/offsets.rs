@@ -1,4 +1,5 @@
-//! Who may commit and read the offsets of a group that the broker assigns, and which of them are in use.
+//! Validates offset commits and fetches for consumer groups and streams groups, and determines which committed
+//! offsets are still in use.
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{OffsetCommitRequest, OffsetCommitRequestTopic, OffsetFetchRequestGroup};
@@ -9,8 +10,10 @@ use crate::guard;
 use crate::time::Timestamp;
 
 impl AssignedGroup {
-    /// A member may send a commit just before a heartbeat gives it a new epoch. A commit with an older epoch is accepted if the
-    /// member has owned each of its partitions since that epoch (KIP-1251).
+    /// Checks that the sender of an OffsetCommit may commit for this group.
+    ///
+    /// A member may send a commit just before a heartbeat gives it a new epoch. A commit with an older epoch is
+    /// therefore accepted if the member has owned each of its partitions since that epoch (KIP-1251).
     pub(in super::super) fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
         let epoch = request.generation_id_or_member_epoch;
         if epoch < 0 && self.is_empty() {
@@ -31,8 +34,8 @@ impl AssignedGroup {
         if guard!(AssignmentEpoch, is_owner && !current.is_away) { Ok(()) } else { Err(member.stale()) }
     }
 
-    /// Accepts the member's previous epoch, too: reading offsets is harmless, and some clients take an error to mean that
-    /// nothing is committed.
+    /// Checks the member id and epoch of an OffsetFetch request. The member's previous epoch is also accepted,
+    /// because reading offsets is harmless, and some clients interpret an error as "no committed offset".
     pub(in super::super) fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
         let Some(member_id) = request.member_id.as_ref().filter(|_| request.member_epoch >= 0) else {
             return Ok(());
@@ -42,7 +45,8 @@ impl AssignedGroup {
         if guard!(MemberEpoch, known.contains(&request.member_epoch)) { Ok(()) } else { Err(member.stale()) }
     }
 
-    /// A pattern that is not matched yet may fit any topic.
+    /// Returns whether a member may be reading `topic`. A pattern that has not been matched yet counts as
+    /// matching every topic.
     pub(in super::super) fn is_subscribed_to(&self, topic: &str) -> bool {
         let fits = |pattern: &String| {
             self.patterns.get(pattern).is_none_or(|matches| matches.topics.contains(topic))
@@ -53,7 +57,7 @@ impl AssignedGroup {
         self.members.values().any(reads) || (!self.is_empty() && self.application.reader_of(topic).is_some())
     }
 
-    /// When the last member went, if there is none.
+    /// Returns the time at which the group became empty, or `None` if it has members.
     pub(in super::super) fn empty_since(&self) -> Option<Timestamp> {
         self.is_empty().then_some(Timestamp(self.header.since_ms))
     }

@@ -1,4 +1,6 @@
-//! The way of one member from what it holds to its target: it lets go, gets the group's epoch, and gets what is free.
+//! Reconciliation moves one member from its current assignment to its target assignment. The member first
+//! revokes the partitions or tasks that it must give up, then enters the group epoch, and then receives new
+//! ones as other members release them.
 
 use super::super::{GroupEvent, GroupPlanner, GroupTimer};
 use super::records::{CurrentAssignment, PartitionOrTask, RecordKey, Role};
@@ -7,7 +9,8 @@ use crate::time::from_millis;
 use crate::{guard, planted};
 
 impl Member {
-    /// A copy of a task's state stays until the task itself arrives, so that the state is not built twice.
+    /// Returns whether the member should retain `unit` under its target assignment. A standby or warm-up copy
+    /// is retained until the member receives the active task, so that the state is not rebuilt.
     fn keeps(&self, unit: PartitionOrTask) -> bool {
         let task = unit.with(Role::Active);
         self.target.contains(&unit)
@@ -15,7 +18,8 @@ impl Member {
     }
 }
 
-/// Whether a member says that it has this unit. One that missed the answer in which its copy became the task still names the copy.
+/// Returns whether the partitions or tasks that a member reports as `owned` include `unit`. A reported copy
+/// also counts for the active task, because the member may have missed the response that promoted the copy.
 fn claims(owned: &Partitions, unit: PartitionOrTask) -> bool {
     let names_a_copy =
         || [Role::Standby, Role::Warmup].into_iter().any(|role| owned.contains(&unit.with(role)));
@@ -23,7 +27,9 @@ fn claims(owned: &Partitions, unit: PartitionOrTask) -> bool {
 }
 
 impl AssignedGroup {
-    /// A unit has one active holder. Threads of one process share their state's directory, so only one of them has a task.
+    /// Returns whether `unit` can be assigned to the member now. A partition or task has at most one active
+    /// owner. The threads of one process share a state directory, so only one of them may have a given task, in
+    /// any role.
     fn is_free_for(&self, member_id: &str, unit: PartitionOrTask) -> bool {
         let process = |id: &str| &self.members[id].profile.process_id;
         let mut others = self.holders_of(unit).filter(|(_, holder)| *holder != member_id);
@@ -34,8 +40,9 @@ impl AssignedGroup {
         guard!(PartitionReleased, !is_taken)
     }
 
-    /// A static member may come back in another process. It does not inherit a task of which that process has a copy already.
-    /// `member` is outside of the group meanwhile.
+    /// Revokes the tasks of `member` of which another member in the same process already has a copy. This
+    /// happens when a static member returns in another process. The caller must have removed `member` from the
+    /// group.
     pub(super) fn revoke_tasks_of_its_process(&self, member: &mut Member) {
         let is_in_its_process =
             |holder: &str| self.members[holder].profile.process_id == member.profile.process_id;
@@ -45,7 +52,9 @@ impl AssignedGroup {
         member.current.revoking.extend(shared);
     }
 
-    /// What a member holds after its next step, if it can take one. `owned` is what it says that it has.
+    /// Computes the member's assignment after its next reconciliation step, or returns `None` if no step is
+    /// possible or needed. `owned` contains the partitions or tasks that the member reports as its own, if it
+    /// sent a list.
     pub(super) fn next_holdings(
         &self,
         member_id: &str,
@@ -53,7 +62,7 @@ impl AssignedGroup {
     ) -> Option<CurrentAssignment> {
         let (member, epoch) = (&self.members[member_id], self.header.epoch);
         let owns_any = |current: &CurrentAssignment| {
-            // A member that leaves the list out still has all that it had.
+            // A member that omits the list still owns everything that it owned before.
             let owns = |unit: &PartitionOrTask| {
                 owned.map_or(planted!(SilenceReleasesNothing, false, true), |owned| claims(owned, *unit))
             };
@@ -71,7 +80,8 @@ impl AssignedGroup {
             .partition(|(unit, _)| member.keeps(*unit));
         let mut next = CurrentAssignment { assigned, revoking, is_away: false, ..member.current };
         if owns_any(&next) {
-            // A commit in the member's epoch is good for any partition, so all are freed together, when that epoch ends.
+            // A commit with the member's current epoch is valid for any partition, so all revoked partitions
+            // are released together when the member leaves that epoch.
             next.revoking.extend(&member.current.revoking);
             return Some(next);
         }
@@ -89,7 +99,8 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
-    /// Takes the next step of a member that has named this epoch. Returns whether it needs to hear its assignment.
+    /// Performs the next reconciliation step for a member whose request carried `reported_epoch`. Returns
+    /// whether the response must include the member's assignment.
     pub(super) fn reconcile(
         &mut self,
         group: &mut AssignedGroup,
@@ -107,7 +118,7 @@ impl GroupPlanner<'_> {
                 next.previous_epoch = if named_epoch > 0 { named_epoch } else { held.epoch };
             }
             self.hold(group, member_id, next);
-            // It has done its part: the time for a further revocation begins anew.
+            // The member has completed its step, so any further revocation starts a new rebalance timeout.
             self.await_member(group, member_id, false);
         }
         self.await_member(group, member_id, !group.members[member_id].current.revoking.is_empty());
@@ -119,7 +130,8 @@ impl GroupPlanner<'_> {
         is_news
     }
 
-    /// A member that is away reads nothing, so nobody waits for it to let go.
+    /// Immediately releases the partitions or tasks that an offline static member must give up. The member is
+    /// not consuming, so the group does not wait for a confirmation.
     pub(super) fn release_for_absent(&mut self, group: &mut AssignedGroup, member_id: &str) {
         let member = &group.members[member_id];
         let mut current = member.current.clone();
@@ -129,7 +141,7 @@ impl GroupPlanner<'_> {
         self.await_member(group, member_id, false);
     }
 
-    /// Sets and logs what a member holds.
+    /// Sets a member's current assignment, and logs it if it changed.
     pub(super) fn hold(&mut self, group: &mut AssignedGroup, member_id: &str, current: CurrentAssignment) {
         let old = &group.members[member_id].current;
         if *old == current {
@@ -145,7 +157,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Begins or ends the wait for a member. It has its rebalance time-out.
+    /// Starts or stops waiting for a member to revoke partitions or to rejoin, by arming or cancelling its
+    /// rebalance timeout.
     pub(super) fn await_member(&mut self, group: &mut AssignedGroup, member_id: &str, is_awaited: bool) {
         if group.members[member_id].awaited_since.is_some() == is_awaited {
             return;

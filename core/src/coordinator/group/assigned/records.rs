@@ -1,7 +1,8 @@
-//! What the log has of groups that the broker assigns. The format is ours, so both kinds of groups have the same one.
+//! The log records of consumer groups and streams groups. The format is specific to Highwater, and both group
+//! types share it.
 //!
-//! A key is the type as 16 bits, then the group and a [`RecordKey`] in postcard. A value is its version as 16 bits, then postcard.
-//! A new field needs a new version.
+//! A key is the 16-bit record type, followed by the group id and a [`RecordKey`] in postcard. A value is a
+//! 16-bit version, followed by postcard. Adding a field requires a new version.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -12,10 +13,12 @@ use crate::coordinator::{Record, ReplayError};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
 
-/// Far from Kafka's types, which count up from 0.
+/// The record type of consumer and streams groups in `__consumer_offsets`. The value is far from Kafka's types,
+/// which count up from 0.
 pub(in super::super) const TYPE: i16 = 10_000;
 const VERSION: i16 = 0;
 
+/// The part of a record's key that identifies the record within its group. The strings are member ids.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum RecordKey {
     Header,
@@ -31,16 +34,17 @@ pub(super) enum Kind {
     Streams,
 }
 
-/// A group exists while it has this record.
+/// The record that stores the type and epoch of a consumer or streams group. The group exists exactly as long
+/// as this record does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Header {
     pub(super) kind: Kind,
     pub(super) epoch: i32,
-    /// When the epoch began.
+    /// The time at which the group epoch started, in milliseconds since the Unix epoch.
     pub(super) since_ms: i64,
 }
 
-/// What a member says of itself.
+/// The logged description of a group member, taken from its requests: identity, timeouts and subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Profile {
     pub(super) instance_id: Option<String>,
@@ -52,15 +56,18 @@ pub(super) struct Profile {
     pub(super) topics: SortedSet<String>,
     pub(super) pattern: Option<String>,
     pub(super) assignor: Option<String>,
-    /// Of a classic member: its protocols, each with its metadata.
+    /// The name and metadata of each protocol that a classic member supports. `None` for members of the
+    /// consumer or streams protocol.
     pub(super) protocols: Option<Vec<(String, Vec<u8>)>>,
-    /// This and the rest are of members of streams groups.
+    /// The id of the Streams process that runs the member. Only members of streams groups set this field,
+    /// `endpoint` and `tags`.
     pub(super) process_id: Option<String>,
     pub(super) endpoint: Option<(String, u16)>,
     pub(super) tags: SortedMap<String, String>,
 }
 
-/// Consumers have the first role only.
+/// The role in which a member has a task: running it, or maintaining a copy of its state. Partitions of
+/// consumer groups are always `Active`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Role {
     Active,
@@ -68,7 +75,7 @@ pub(super) enum Role {
     Warmup,
 }
 
-/// What is assigned: a partition of a topic, or a task of a subtopology.
+/// The unit of assignment: a partition of a topic, or a task of a subtopology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PartitionOrTask {
     pub(super) source: Source,
@@ -90,16 +97,18 @@ impl PartitionOrTask {
     }
 }
 
-/// Units, each with the epoch in which the member got it (KIP-1251).
+/// A member's partitions or tasks, each with the epoch in which it was assigned to the member (KIP-1251).
 pub(super) type Held = SortedMap<PartitionOrTask, i32>;
 
-/// What a member was told.
+/// The epoch and assignment that the coordinator has given to a member, including the partitions or tasks that
+/// the member must still revoke.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
-    /// The epoch that it named last. It names that one again if answers were lost.
+    /// The epoch that the member reported before it advanced to `epoch`. The member sends this epoch again if
+    /// responses were lost.
     pub(super) previous_epoch: i32,
-    /// A static member has stopped, and will be back soon.
+    /// Whether the member is a static member that has left temporarily (epoch -2) and is expected to return.
     pub(super) is_away: bool,
     #[serde(with = "each_source_once")]
     pub(super) assigned: Held,
@@ -112,11 +121,14 @@ impl CurrentAssignment {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
+    /// Returns the epoch in which `unit` was assigned to the member, or `None` if the member neither has nor is
+    /// revoking it.
     pub(super) fn since(&self, unit: PartitionOrTask) -> Option<i32> {
         self.assigned.get(&unit).or_else(|| self.revoking.get(&unit)).copied()
     }
 }
 
+/// Serializes [`AssignedUnits`] grouped by topic or subtopology, so that each source id is written only once.
 mod each_source_once {
     use super::{Deserialize, Held, PartitionOrTask, Role, Serialize, SortedMap, Source};
 
@@ -140,30 +152,34 @@ mod each_source_once {
     }
 }
 
-/// The records of one group. Compaction may leave them in any order.
+/// The durable state of one consumer or streams group. Each part is optional, because compaction can leave the
+/// records in any order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AssignedDurable {
     pub(super) header: Option<Header>,
-    /// As on the wire, after its version.
+    /// The topology of a streams group, encoded as a 16-bit version followed by the wire format.
     pub(super) topology: Option<Vec<u8>>,
     pub(super) profiles: SortedMap<String, Profile>,
     pub(super) current: SortedMap<String, CurrentAssignment>,
 }
 
 impl AssignedDurable {
-    /// Whether the group exists. Its members are logged before it does.
+    /// Returns whether the group exists, which requires its header record. Member records can be logged before
+    /// the header.
     pub const fn exists(&self) -> bool {
         self.header.is_some()
     }
 
-    /// A member's epoch, and the partitions of a topic that it has or is still to let go of. For the simulator's oracle O56.
+    /// Returns a member's epoch and the partitions of a topic that it owns or is still revoking, or `None` for
+    /// an unknown member. The simulator uses this for oracle O56.
     pub fn holdings(&self, member_id: &str, topic_id: [u8; 16]) -> Option<(i32, Vec<i32>)> {
         let current = self.current.get(member_id)?;
         let of_topic = current.units().filter(|unit| unit.source == Source::from_be_bytes(topic_id));
         Some((current.epoch, of_topic.map(|unit| unit.partition).collect()))
     }
 
-    /// The records that remove all members, and begin the epoch of an empty group at `now`.
+    /// Returns the records that remove all members and start a new epoch at `now`. Returns no records if the
+    /// group is already empty.
     pub(in super::super) fn remove_members(&self, group_id: &str, now: Timestamp) -> Vec<Record> {
         let Some(header) = self.header.filter(|_| !self.profiles.is_empty()) else { return Vec::new() };
         let header = Header { epoch: header.epoch.saturating_add(1), since_ms: now.0, ..header };

@@ -1,4 +1,4 @@
-//! When a group gets a new epoch and a new target.
+//! Decides when a consumer or streams group starts a new epoch, and computes its target assignment.
 
 use std::sync::Arc;
 
@@ -13,15 +13,18 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::{guard, planted};
 
-/// What the members' targets were computed from.
+/// The inputs from which a group's target assignment was computed, and whether and when it must be recomputed.
 #[derive(Debug, Default)]
 pub(super) struct Basis {
+    /// Whether the target assignment reflects the current members, topics and settings.
     pub(super) is_current: bool,
-    /// The number of partitions or tasks of each source.
+    /// The number of partitions of each subscribed topic, or of tasks of each subtopology.
     pub(super) sources: SortedMap<Source, i32>,
-    /// The metadata in which they were counted.
+    /// The offset of the metadata image against which the subscribed topics were last checked, or `None` before
+    /// the first check.
     pub(super) seen: Option<Offset>,
-    /// Changes before this moment share one assignment.
+    /// The earliest time for recomputing the target assignment after a membership change, so that several
+    /// changes share one computation.
     pub(super) not_before: Instant,
 }
 
@@ -32,7 +35,8 @@ impl Basis {
 }
 
 impl AssignedGroup {
-    /// Requests of different connections may overtake each other: the newest metadata stay.
+    /// Stores the metadata and settings from a request, unless the group already has newer metadata: requests
+    /// on different connections can overtake each other. Changed settings invalidate the target assignment.
     pub(super) fn learn(&mut self, environment: &Arc<Environment>) {
         if self.environment.as_ref().is_none_or(|known| known.image.offset() <= environment.image.offset()) {
             self.target.is_current &=
@@ -41,14 +45,15 @@ impl AssignedGroup {
         }
     }
 
-    /// As [`Self::learn`], for a request that brings no settings.
+    /// Like [`Self::update_environment`], for a request that carries only a metadata image and no settings.
     pub(super) fn learn_topics(&mut self, image: Arc<MetadataImage>) {
         if let Some(known) = self.environment.as_mut().filter(|known| known.image.offset() < image.offset()) {
             Arc::make_mut(known).image = image;
         }
     }
 
-    /// The one that most members ask for.
+    /// Returns the name of the enabled assignor that most members request. A tie goes to the first configured
+    /// assignor.
     pub(super) fn assignor(&self) -> &'static str {
         let votes = |name: &&str| {
             self.members.values().filter(|it| it.profile.assignor.as_deref() == Some(name)).count()
@@ -58,9 +63,11 @@ impl AssignedGroup {
         offered.iter().copied().rev().max_by_key(votes).unwrap_or(AssignedGroupConfig::UNIFORM)
     }
 
-    /// The topics that members read, each with its partitions and readers. `None` while the topics of a pattern are not known.
+    /// Returns the id, partition count and subscriber indexes of each subscribed topic that exists. Returns
+    /// `None` while a subscription pattern has not been matched yet.
     fn subscriptions(&self, image: &MetadataImage) -> Option<Vec<(Source, i32, Vec<usize>)>> {
-        // Most groups have a single subscription, whose topics are then looked up once.
+        // Most groups have a single subscription. Grouping the members means that its topics are looked up only
+        // once.
         let mut alike = SortedMap::<_, Vec<usize>>::new();
         for (place, member) in self.members.values().enumerate() {
             let Profile { topics, pattern, .. } = &member.profile;
@@ -115,9 +122,10 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
-    /// Begins an epoch whose target is yet to be computed.
+    /// Starts a new group epoch and marks the target assignment as out of date. Reports `member_id` and `cause`
+    /// in the rebalance history and in an event.
     pub(super) fn change(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
-        // Members of the new protocols make up their ids, which mean nothing to people.
+        // Members of the new protocols generate opaque ids, so add the instance id or client id for operators.
         let logged = self.durable.assigned.get(&group.id).and_then(|logged| logged.profiles.get(member_id));
         let profile = group.members.get(member_id).map(|member| &member.profile).or(logged);
         let name = profile.map_or("", |profile| profile.instance_id.as_ref().unwrap_or(&profile.client_id));
@@ -140,7 +148,8 @@ impl GroupPlanner<'_> {
         self.plan.append(RecordKey::Header.record(&group.id, &group.header));
     }
 
-    /// Computes the target if members or topics have changed.
+    /// Recomputes the target assignment if the topics have changed, or if it is out of date and the assignment
+    /// interval has passed.
     pub(super) fn refresh_target(&mut self, group: &mut AssignedGroup) {
         let Some(environment) = group.environment.clone() else { return };
         let Environment { image, config } = &*environment;
@@ -178,6 +187,8 @@ impl GroupPlanner<'_> {
         group.patterns.retain(|pattern, _| used.contains(pattern));
     }
 
+    /// Sets each member's target assignment. An epoch has only one target, so this bumps the group epoch if the
+    /// targets change after a member has entered it.
     fn aim_at(&mut self, group: &mut AssignedGroup, targets: Vec<Partitions>) {
         let is_same = group.members.values().map(|member| &member.target).eq(&targets);
         let is_unheard = group.members.values().all(|member| member.current.epoch < group.header.epoch);

@@ -1,11 +1,12 @@
-//! What a classic group keeps over a fail-over, and the deadlines that it needs.
+//! The audit of classic groups: which state must survive a failover, and which timers must be armed.
 
 use super::super::GroupTimer;
 use super::super::audit::{same, session};
 use super::{ClassicGroup, ClassicGroupState, Member};
 
 impl ClassicGroup {
-    /// A group in a rebalance is ahead of the log. Any other is what the log gives.
+    /// Compares this group with the one `reloaded` from the log, and describes the first difference in the
+    /// error. A rebalancing group is ahead of the log, so it is not compared.
     pub(in super::super) fn compare(&self, reloaded: &Self) -> Result<(), String> {
         let Self {
             group_id: _,
@@ -18,7 +19,8 @@ impl ClassicGroup {
             members,
             static_members,
             subscribed_topics,
-            // Waiting requests, losing protocols and the history for operators end with the leadership.
+            // Parked requests, protocols that were not selected and the rebalance history do not survive a
+            // failover.
             pending_join: _,
             pending_sync: _,
             joined: _,
@@ -29,7 +31,7 @@ impl ClassicGroup {
             ClassicGroupState::PreparingRebalance { .. } | ClassicGroupState::CompletingRebalance => {
                 return Ok(());
             }
-            // Its offsets age from then on.
+            // The retention period of an empty group's offsets starts at this timestamp.
             ClassicGroupState::Empty => same("state_timestamp", state_timestamp, &reloaded.state_timestamp)?,
             ClassicGroupState::Stable => {}
         }
@@ -46,7 +48,8 @@ impl ClassicGroup {
         pairs.try_for_each(|(held, reloaded)| held.compare(reloaded, protocol.as_deref()))
     }
 
-    /// Without one of these, a dead client would hold the group up for ever.
+    /// Returns the timers that must be armed for this group. If one were missing, a dead client could block the
+    /// group forever.
     pub(in super::super) fn deadlines(&self) -> impl Iterator<Item = GroupTimer> {
         let group_id = self.group_id.clone();
         let of_group = match self.state {

@@ -1,4 +1,5 @@
-//! JoinGroup: whether a client becomes a member, and when that needs a rebalance.
+//! Plans JoinGroup requests: decides whether a client becomes a member of a classic group, and whether that
+//! requires a rebalance.
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupResponse};
@@ -10,14 +11,16 @@ use super::{ClassicGroup, ClassicGroupState, Member};
 use crate::coordinator::batch_bytes;
 use crate::ids::Token;
 
-/// From this version a dynamic member must join twice, with the id of the first answer (KIP-394).
+/// The first version of JoinGroup in which a new dynamic member must join a second time, with the member id
+/// from the first response (KIP-394).
 pub(in super::super) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
-/// From this version a leader that rejoins in vain can be told to assign nothing (KIP-814).
+/// The first version of JoinGroup in which the coordinator can instruct a returning static leader to skip the
+/// assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
-/// Kafka's limit on `group.instance.id`.
+/// Kafka's limit on the length of `group.instance.id`.
 const INSTANCE_ID_BYTES_MAX: usize = 249;
 
-/// A cause, and the reason that the client gives, if it gives one.
+/// Returns the text of a rebalance `cause`, followed by the `reason` from the client's request if there is one.
 pub(super) fn with_reason(what: &str, reason: Option<&str>) -> String {
     match reason.filter(|reason| !reason.is_empty()) {
         Some(reason) => format!("{what}; the client says: {reason}"),
@@ -25,7 +28,7 @@ pub(super) fn with_reason(what: &str, reason: Option<&str>) -> String {
     }
 }
 
-/// A request to join, with who sent it.
+/// A JoinGroup request with its reply token and the information about its client.
 struct Join<'a> {
     token: Token,
     context: &'a JoinContext,
@@ -33,7 +36,8 @@ struct Join<'a> {
 }
 
 impl Join<'_> {
-    /// Why the group rebalances, with what the client says of it.
+    /// Returns the text of a rebalance `cause`, followed by the reason from this JoinGroup request if there is
+    /// one.
     fn cause(&self, what: &str) -> String {
         with_reason(what, self.request.reason.as_deref())
     }
@@ -55,7 +59,8 @@ impl Join<'_> {
     }
 }
 
-/// The id of a member that has none: Kafka's form, readable in logs and unique by its last part.
+/// Generates a member id in Kafka's format: the instance id or client id, which makes it recognizable in logs,
+/// followed by a UUID, which makes it unique.
 pub(in super::super) fn new_member_id(context: &JoinContext, request: &JoinGroupRequest) -> String {
     let name = request.group_instance_id.as_deref().unwrap_or(&context.client_id);
     let name: String = name.chars().take(INSTANCE_ID_BYTES_MAX).collect();
@@ -63,7 +68,7 @@ pub(in super::super) fn new_member_id(context: &JoinContext, request: &JoinGroup
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a JoinGroup.
+    /// Plans a JoinGroup request.
     pub(in super::super) fn join(
         &mut self,
         groups: &mut Groups,
@@ -75,7 +80,7 @@ impl GroupPlanner<'_> {
             return self.refuse_join(token, &request.member_id, error);
         }
         if request.rebalance_timeout_ms < 0 {
-            // version 0 has none
+            // Version 0 has no rebalance timeout.
             request.rebalance_timeout_ms = request.session_timeout_ms;
         }
         forget_repeated(&mut request);
@@ -127,8 +132,8 @@ impl GroupPlanner<'_> {
         Ok(())
     }
 
-    /// Whether the group has room. While it rebalances only those who joined count, so that a group above the
-    /// limit (which may have been lowered) shrinks to it.
+    /// Returns whether the member can join without exceeding `group.max.size`. During a rebalance only the
+    /// members that have rejoined count, so that a group shrinks to a limit that was lowered.
     fn accepts(&self, group: &ClassicGroup, member_id: &str) -> bool {
         let members_max = self.config.members_max;
         let known = group.members.get(member_id);
@@ -178,7 +183,7 @@ impl GroupPlanner<'_> {
         }
         if group.pending_join.contains(&member_id) {
             if join.request.group_instance_id.is_some() {
-                // a static member is never asked to come back with an id
+                // The coordinator never requires a static member to rejoin with an issued id.
                 return self.refuse_join(join.token, &member_id, ErrorCode::UnknownServerError);
             }
             return self.add_member(group, join, member_id);
@@ -192,10 +197,11 @@ impl GroupPlanner<'_> {
                 return self.refuse_join(join.token, &member_id, ErrorCode::UnknownMemberId);
             }
             ClassicGroupState::PreparingRebalance { .. } => "rejoins",
-            // a leader rejoins to have something assigned anew that no metadata shows (new partitions)
+            // A leader rejoins to trigger a reassignment for a change that its member metadata does not show,
+            // such as new partitions.
             ClassicGroupState::Stable if group.is_leader(&member_id) => "rejoins as the leader",
             _ if changed => "changed its metadata",
-            // the answer to its join was lost: answer again
+            // The member missed its JoinGroup response, so send the response again.
             _ => return self.answer_join_again(group, &join),
         };
         group.update(&member_id, &join.request);
@@ -204,8 +210,9 @@ impl GroupPlanner<'_> {
         self.rebalance_or_complete(group, &member_id, &cause);
     }
 
-    /// Tells a member the present generation once more. Only a generation without an assignment is told in full
-    /// to its leader: a leader that rejoins a stable group wants a new one.
+    /// Repeats the JoinGroup response of the current generation for a member that missed it. The leader also
+    /// receives the member list. That happens only before it has sent the assignment, because a leader that
+    /// rejoins a stable group triggers a rebalance.
     fn answer_join_again(&mut self, group: &ClassicGroup, join: &Join<'_>) {
         let member_id = join.request.member_id.clone();
         let members = if group.is_leader(&member_id) { group.join_members() } else { Vec::new() };
@@ -222,8 +229,9 @@ impl GroupPlanner<'_> {
         }
         group.insert(join.member(member_id.clone()));
         group.leader.get_or_insert_with(|| member_id.clone());
-        // the member cannot heartbeat while its first join waits, and a closed connection is not noticed here:
-        // without this time-out clients that give up and try again would fill the group with the dead
+        // The member cannot send heartbeats while its first JoinGroup is parked, and the coordinator does not
+        // see closed connections. Without this timeout, clients that give up and retry would fill the group
+        // with dead members.
         self.arm_session_for(group, &member_id, self.config.new_member_join_timeout);
         self.park_join(group, &member_id, join.token);
         let instance = match &join.request.group_instance_id {
@@ -234,8 +242,8 @@ impl GroupPlanner<'_> {
         self.rebalance_or_complete(group, &member_id, &cause);
     }
 
-    /// A static member is back without its member id (KIP-345): it takes over the place under a new one, in
-    /// whatever state the group is, and whoever used the old one is fenced.
+    /// Handles a static member that returns without its member id (KIP-345). The member replaces its
+    /// predecessor under `new_id`, in any group state, and any client that still uses `old_id` is fenced.
     fn replace_static_member(
         &mut self,
         group: &mut ClassicGroup,
@@ -246,7 +254,7 @@ impl GroupPlanner<'_> {
         let leader_before = group.leader.clone().unwrap_or_default();
         let was_pending = group.pending_sync.contains(old_id);
         self.fence(group, old_id);
-        let old = group.take(old_id).expect("an instance id names a member");
+        let old = group.take(old_id).expect("an instance id maps to a member");
         self.cancel_session(group, old_id);
         group.insert(Member {
             member_id: new_id.clone(),
@@ -266,7 +274,7 @@ impl GroupPlanner<'_> {
         if group.state == ClassicGroupState::Stable
             && self.keep_generation(group, &join, &new_id, leader_before)
         {
-            // It may have come back with another subscription, whose offsets must not expire.
+            // The member may have returned with another subscription, whose offsets must not expire.
             group.subscribed_topics = group.compute_subscribed_topics();
             return;
         }
@@ -276,7 +284,8 @@ impl GroupPlanner<'_> {
         self.rebalance_or_complete(group, &new_id, &cause);
     }
 
-    /// Answers everything that the old holder of an instance id waits for.
+    /// Fails the parked JoinGroup and SyncGroup requests of an instance id's previous owner with
+    /// `FENCED_INSTANCE_ID`.
     fn fence(&mut self, group: &mut ClassicGroup, member_id: &str) {
         let error_code = ErrorCode::FencedInstanceId;
         let answer =
@@ -285,8 +294,9 @@ impl GroupPlanner<'_> {
         self.answer_sync(group, member_id, SyncGroupResponse { error_code, ..SyncGroupResponse::default() });
     }
 
-    /// A static member that is back in a stable group keeps the generation and its assignment, if the group's
-    /// protocol stays what it is: only the new member id is logged.
+    /// Lets a static member return to a stable group without a rebalance: logs the new member id, and responds
+    /// with the current generation. Returns `false` and does nothing if the group's protocol would change or
+    /// the record is too large.
     fn keep_generation(
         &mut self,
         group: &ClassicGroup,
@@ -302,12 +312,14 @@ impl GroupPlanner<'_> {
         self.plan.append(record);
         let member_id = member_id.to_owned();
         let answer = if join.context.api_version >= SKIP_ASSIGNMENT_VERSION {
-            // it may lead again, and then sees the members, but has nothing to assign (KIP-814)
+            // If the member is the leader, it receives the member list but must not compute an assignment
+            // (KIP-814).
             let leads = group.is_leader(&member_id);
             let members = if leads { group.join_members() } else { Vec::new() };
             JoinGroupResponse { member_id, members, skip_assignment: leads, ..answer_from(group) }
         } else {
-            // an older client that is told it leads would assign: tell it of the leader that is gone
+            // An older client would compute an assignment if it were named as the leader, so name the previous
+            // leader id.
             JoinGroupResponse { member_id, leader: leader_before, ..answer_from(group) }
         };
         self.plan.reply_committed(join.token, GroupReply::JoinGroup(answer));
@@ -319,12 +331,13 @@ impl GroupPlanner<'_> {
     }
 }
 
-/// A JoinGroup answer that is an error.
+/// Builds a JoinGroup response that reports `error`.
 pub(in super::super) fn refusal(member_id: &str, error: ErrorCode) -> JoinGroupResponse {
     JoinGroupResponse { error_code: error, member_id: member_id.to_owned(), ..JoinGroupResponse::default() }
 }
 
-/// What an answer says about the group's present generation.
+/// Builds a JoinGroup response with the group's current generation, protocol and leader. The caller fills in
+/// the member's fields.
 fn answer_from(group: &ClassicGroup) -> JoinGroupResponse {
     JoinGroupResponse {
         generation_id: group.generation,
@@ -335,13 +348,13 @@ fn answer_from(group: &ClassicGroup) -> JoinGroupResponse {
     }
 }
 
-/// A protocol named twice counts once, as it was named first.
+/// Removes duplicate protocols from a JoinGroup request, and retains the first occurrence of each name.
 fn forget_repeated(request: &mut JoinGroupRequest) {
     let mut seen = crate::sorted::SortedSet::new();
     request.protocols.retain(|protocol| seen.insert(protocol.name.clone()));
 }
 
-/// A UUID as Java prints it.
+/// Displays a UUID in the hyphenated hexadecimal form of Java's `UUID.toString`.
 struct JavaUuid([u8; 16]);
 
 impl std::fmt::Display for JavaUuid {

@@ -1,4 +1,4 @@
-//! Heartbeat and LeaveGroup: how a member stays, and how it leaves.
+//! Plans the Heartbeat and LeaveGroup requests of the classic protocol.
 
 use std::sync::Arc;
 
@@ -17,10 +17,12 @@ use crate::ids::Token;
 use crate::metadata::MetadataImage;
 use crate::planted;
 
-/// Before this version a request names one member, and its answer has one error.
+/// The first version of LeaveGroup that can name several members. Earlier versions name one member, and their
+/// response has a single error code.
 const BATCH_VERSION: i16 = 3;
 
-/// Why a member has left. Java's consumer sends its `max.poll.interval.ms` as the rebalance time-out.
+/// Returns the rebalance cause for a member that left with `reason`. A poll timeout is reported with its
+/// duration, because the Java consumer sends `max.poll.interval.ms` as its rebalance timeout.
 pub(in super::super) fn leaving_cause(reason: Option<&str>, rebalance_timeout_ms: Option<i32>) -> String {
     match rebalance_timeout_ms.filter(|_| reason.is_some_and(|reason| reason.contains("poll timeout"))) {
         Some(ms) => format!("did not poll for {}", in_words(ms)),
@@ -29,7 +31,8 @@ pub(in super::super) fn leaving_cause(reason: Option<&str>, rebalance_timeout_ms
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a Heartbeat. It tells nothing that is logged, and is answered at once.
+    /// Plans a Heartbeat request. The response reveals no logged state, so it does not wait for a commit of the
+    /// log.
     pub(in super::super) fn heartbeat(
         &mut self,
         groups: &mut Groups,
@@ -69,7 +72,7 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Plans a LeaveGroup.
+    /// Plans a LeaveGroup request.
     pub(in super::super) fn leave(
         &mut self,
         groups: &mut Groups,
@@ -125,7 +128,8 @@ impl GroupPlanner<'_> {
         answers
     }
 
-    /// Takes a member out and says its id. Administrators name static members by their instance id alone.
+    /// Removes one member that a LeaveGroup request names, and returns its member id. Administrators may
+    /// identify a static member by its instance id alone.
     fn leave_one(&mut self, group: &mut ClassicGroup, member: &MemberIdentity) -> Result<String, ErrorCode> {
         let instance_id = member.group_instance_id.as_deref();
         let mut member_id = member.member_id.clone();
@@ -147,7 +151,7 @@ impl GroupPlanner<'_> {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
                 self.prepare_rebalance(group, left, cause);
             }
-            // an empty first rebalance has nothing to wait for
+            // A group without members has no reason to wait for the initial rebalance delay.
             ClassicGroupState::PreparingRebalance { .. } if group.members.is_empty() => {
                 self.complete_if_all_joined(group);
             }

@@ -1,4 +1,4 @@
-//! A group of the classic protocol: its members and where its rebalance stands.
+//! Groups of the classic protocol: their members and the state machine of their rebalances.
 //!
 //! ```text
 //!            first join                all joined / time-out            leader's SyncGroup
@@ -8,8 +8,9 @@
 //!     └─────────────────────┘  └────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! This file keeps the members, their votes and their waiting requests in step with each other; the
-//! neighbours decide: [`join`], [`sync`], [`membership`] (heartbeat, leave) and [`rebalance`].
+//! This file keeps the members, their protocol counts and their parked requests consistent. A request is *parked*
+//! while its response waits for the rebalance to advance. The submodules plan the requests and transitions:
+//! [`join`], [`sync`], [`membership`] (Heartbeat and LeaveGroup) and [`rebalance`].
 
 mod audit;
 mod join;
@@ -36,27 +37,29 @@ use crate::{guard, planted};
 pub(super) use join::{MEMBER_ID_REQUIRED_VERSION, new_member_id};
 pub(super) use membership::leaving_cause;
 
-/// The protocol type of consumers, whose subscriptions the coordinator can read.
+/// The protocol type of consumers, which is the only type whose subscriptions the coordinator can decode.
 pub(super) const CONSUMER: &str = "consumer";
 
-/// Where a classic group's rebalance stands.
+/// The rebalance state of a classic group. The module documentation shows the transitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClassicGroupState {
-    /// No members; perhaps offsets.
+    /// The group has no members, but may have committed offsets.
     Empty,
-    /// Waiting for the members to join.
+    /// A rebalance has started, and the group is waiting for its members to send JoinGroup.
     PreparingRebalance {
-        /// Set if the group was empty: then more members are waited for even when all known ones have joined.
+        /// The initial rebalance delay, which is set if the group was empty. During the delay the group waits
+        /// for more members even if all known members have joined.
         initial: Option<InitialDelay>,
     },
-    /// A generation is formed; waiting for its leader's assignment.
+    /// A new generation is formed, and the group is waiting for the leader to send the assignment with
+    /// SyncGroup.
     CompletingRebalance,
-    /// Every member can have its assignment.
+    /// The leader has supplied the assignment, and every member can fetch its part with SyncGroup.
     Stable,
 }
 
 impl ClassicGroupState {
-    /// Kafka's name of the state.
+    /// Returns Kafka's name for the state.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -67,11 +70,15 @@ impl ClassicGroupState {
     }
 }
 
-/// How long an empty group's first rebalance still waits for more members.
+/// The progress of the initial rebalance delay (KIP-134), during which a previously empty group waits for more
+/// members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialDelay {
+    /// The length of the current waiting period.
     delay: Duration,
+    /// The time by which the delay can still be extended within the rebalance timeout.
     remaining: Duration,
+    /// Whether a member joined during the current waiting period, which extends the delay.
     member_added: bool,
 }
 
@@ -86,7 +93,8 @@ pub struct Member {
     pub(super) session_timeout_ms: i32,
     pub(super) protocols: Vec<JoinGroupRequestProtocol>,
     pub(super) assignment: Bytes,
-    /// Has not yet seen its member id, so it cannot heartbeat: its waiting join expires, too.
+    /// Whether the member has not received its first JoinGroup response yet. Such a member cannot send
+    /// heartbeats, so its session can expire even while its JoinGroup is parked.
     is_new: bool,
     join: Option<Token>,
     sync: Option<Token>,
@@ -98,16 +106,19 @@ impl Member {
         offered.map(|offered| offered.metadata.clone()).unwrap_or_default()
     }
 
-    /// What the member described itself as under the group's protocol, or nothing before there is one.
+    /// Returns the metadata that the member sent for `protocol`, or empty bytes if `protocol` is `None` or the
+    /// member does not support it.
     pub(super) fn metadata_of(&self, protocol: Option<&str>) -> Bytes {
         protocol.map(|protocol| self.metadata(protocol)).unwrap_or_default()
     }
 
+    /// Returns the member's most preferred protocol among `candidates`.
     fn vote<'a>(&'a self, candidates: &SortedSet<&str>) -> Option<&'a str> {
         self.protocols.iter().map(|protocol| protocol.name.as_str()).find(|name| candidates.contains(name))
     }
 
-    /// A member that waits for the coordinator is alive, however long it takes (unless it is new).
+    /// Returns whether the member has a parked JoinGroup or SyncGroup, which prevents its session from
+    /// expiring. Always `false` for a new member.
     fn is_waiting(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
@@ -117,8 +128,8 @@ impl Member {
     }
 }
 
-/// A time-out from the wire; a negative one has passed already.
-/// A group of the classic protocol. Volatile, all of it: the log has its last complete generation.
+/// The in-memory state of a group of the classic protocol. The log contains only the group's last completed
+/// generation.
 #[derive(Clone, Debug)]
 pub struct ClassicGroup {
     pub(super) group_id: String,
@@ -129,22 +140,25 @@ pub struct ClassicGroup {
     pub(super) protocol: Option<String>,
     pub(super) leader: Option<String>,
     pub(super) members: SortedMap<String, Member>,
+    /// Maps the instance id of each static member to its member id.
     static_members: SortedMap<String, String>,
-    /// Were given a member id and have not come back with it (KIP-394).
+    /// The member ids that the coordinator has issued to clients that have not rejoined with them yet
+    /// (KIP-394).
     pending_join: SortedSet<String>,
-    /// Were told the generation and have not asked for its assignment.
+    /// The ids of the members that received the JoinGroup response for this generation and have not sent
+    /// SyncGroup yet.
     pending_sync: SortedSet<String>,
     subscribed_topics: Option<SortedSet<String>>,
-    /// How many members offer each protocol.
+    /// The number of members that support each protocol, by protocol name.
     offers: SortedMap<String, usize>,
-    /// How many members wait for an answer to their join.
+    /// The number of members that have a parked JoinGroup request.
     joined: usize,
-    /// The last rebalances, the oldest first, for operators.
+    /// The recent rebalances, oldest first, for operators.
     pub(super) rebalances: History,
 }
 
 impl ClassicGroup {
-    /// A group without members, protocol or history.
+    /// Creates an empty group without a protocol or history.
     pub(super) fn new(group_id: &str) -> Self {
         Self {
             group_id: group_id.to_owned(),
@@ -165,7 +179,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the rebalance lacks this member's join, or the assignment that it makes as the leader.
+    /// Returns whether the rebalance is waiting for `member`: for its JoinGroup or, if it is the leader, for
+    /// its assignment.
     pub(super) fn waits_for(&self, member: &Member) -> bool {
         match self.state {
             ClassicGroupState::PreparingRebalance { .. } => member.join.is_none(),
@@ -176,7 +191,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group as the log left it.
+    /// Restores a group from its logged metadata. A group with members starts in the `Stable` state.
     pub(super) fn from_record(group_id: &str, value: &GroupMetadataValue) -> Self {
         let mut group = Self::new(group_id);
         group.generation = value.generation;
@@ -186,7 +201,7 @@ impl ClassicGroup {
         for member in &value.members {
             group.add_loaded(member);
         }
-        // a leader that is no member would be asked for an assignment for ever
+        // Ignore a leader that is not a member, because the group would wait forever for its assignment.
         group.leader = value.leader.clone().filter(|leader| group.members.contains_key(leader));
         if group.leader.is_none() {
             group.leader = group.members.keys().next().cloned();
@@ -199,7 +214,8 @@ impl ClassicGroup {
     }
 
     fn add_loaded(&mut self, loaded: &MemberMetadata) {
-        // whoever wrote this record: two members of one id cannot be told apart
+        // The record may come from another implementation. Skip a member with a duplicate member id or instance
+        // id, because it could not be distinguished.
         let instance_id = loaded.group_instance_id.as_ref();
         if self.members.contains_key(&loaded.member_id)
             || instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id))
@@ -226,7 +242,7 @@ impl ClassicGroup {
         });
     }
 
-    /// What the log shall know of the group.
+    /// Returns the group's metadata in the form in which it is logged.
     pub(super) fn to_record(&self) -> GroupMetadataValue {
         let member = |member: &Member| MemberMetadata {
             member_id: member.member_id.clone(),
@@ -252,7 +268,8 @@ impl ClassicGroup {
         self.state == ClassicGroupState::Empty
     }
 
-    /// Nothing would be lost if the group were forgotten, as far as the group knows.
+    /// Returns whether the group has neither members nor pending members. The caller must check the durable
+    /// state before it removes the group.
     pub(super) fn is_unused(&self) -> bool {
         self.is_empty() && self.pending_join.is_empty()
     }
@@ -261,7 +278,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Whether members may be reading the topic. An unreadable subscription of consumers may be to anything.
+    /// Returns whether a member may be reading `topic`. If the subscriptions of a group of consumers cannot be
+    /// decoded, every topic counts as subscribed.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -273,17 +291,17 @@ impl ClassicGroup {
         self.subscribed_topics.is_some()
     }
 
-    /// Those who were given a member id and have not come back with it.
+    /// Iterates over the member ids that were issued to clients that have not rejoined with them yet (KIP-394).
     pub(super) fn pending_members(&self) -> impl Iterator<Item = &str> {
         self.pending_join.iter().map(String::as_str)
     }
 
-    /// Where the rebalance stands.
+    /// Returns the group's rebalance state.
     pub fn state(&self) -> &ClassicGroupState {
         &self.state
     }
 
-    /// The present generation.
+    /// Returns the current generation.
     pub fn generation(&self) -> i32 {
         self.generation
     }
@@ -296,7 +314,7 @@ impl ClassicGroup {
         self.joined == self.members.len() && self.pending_join.is_empty()
     }
 
-    /// The longest of the members' rebalance time-outs.
+    /// Returns the longest rebalance timeout among the members.
     fn rebalance_timeout(&self) -> Duration {
         from_millis(self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0))
     }
@@ -314,7 +332,8 @@ impl ClassicGroup {
         assert!(replaced.is_none(), "member ids are unique");
     }
 
-    /// Takes a member out with everything that counts it. Its waiting requests are the caller's to answer.
+    /// Removes a member, updates all indexes and counters, and picks another leader if necessary. The caller
+    /// must respond to the member's parked requests.
     fn take(&mut self, member_id: &str) -> Option<Member> {
         self.pending_sync.remove(member_id);
         let member = self.members.remove(member_id)?;
@@ -331,7 +350,7 @@ impl ClassicGroup {
 
     fn withdraw_offers(&mut self, member: &Member) {
         for protocol in &member.protocols {
-            let count = self.offers.get_mut(&protocol.name).expect("every offer of a member is counted");
+            let count = self.offers.get_mut(&protocol.name).expect("every protocol of a member is counted");
             *count -= 1;
             if *count == 0 {
                 self.offers.remove(&protocol.name);
@@ -339,9 +358,9 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes over what a member that joins again says of itself.
+    /// Updates the protocols and timeouts of a rejoining member from its JoinGroup request.
     fn update(&mut self, member_id: &str, request: &JoinGroupRequest) {
-        let mut member = self.members.remove(member_id).expect("a member is updated");
+        let mut member = self.members.remove(member_id).expect("the member to update exists");
         self.withdraw_offers(&member);
         for protocol in &request.protocols {
             *self.offers.entry(protocol.name.clone()).or_default() += 1;
@@ -352,7 +371,8 @@ impl ClassicGroup {
         self.members.insert(member_id.to_owned(), member);
     }
 
-    /// A protocol that the joiner offers and all members offer, under the group's protocol type.
+    /// Returns whether a joining client is compatible with the group: it has the group's protocol type, and
+    /// offers a protocol that all members support. An empty group accepts any non-empty type and list.
     fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
         if self.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -362,8 +382,8 @@ impl ClassicGroup {
             && protocols.iter().any(|own| self.offers.get(&own.name).copied().unwrap_or(0) == everyone)
     }
 
-    /// The protocol with most votes; each member votes for the first of its own that all members offer. Among
-    /// equals the leader's vote counts, then the name.
+    /// Selects the protocol with the most votes. Each member votes for its most preferred protocol among those
+    /// that all members support. The leader's vote breaks a tie, and then the name.
     fn select_protocol(&self) -> Option<String> {
         let everyone = self.members.len();
         let common = self.offers.iter().filter(|(_, count)| **count == everyone);
@@ -378,8 +398,9 @@ impl ClassicGroup {
         Some(best.0.to_owned())
     }
 
-    /// The topics that consumers named, as far as their subscriptions can be read: version 0 is the beginning
-    /// of every version.
+    /// Returns the topics to which the members subscribe, or `None` if the members are not consumers or a
+    /// subscription cannot be decoded. Decodes version 0 of the subscription, which is a prefix of every later
+    /// version.
     fn compute_subscribed_topics(&self) -> Option<SortedSet<String>> {
         if !self.uses_consumer_protocol() {
             return None;
@@ -398,7 +419,7 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// All members, as a leader is told them.
+    /// Returns the list of all members for the leader's JoinGroup response.
     fn join_members(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol.as_deref();
         let told = |member: &Member| JoinGroupResponseMember {
@@ -409,7 +430,8 @@ impl ClassicGroup {
         self.members.values().map(told).collect()
     }
 
-    /// Whether a request speaks for a member: by its id, and if it names an instance id, as its present holder.
+    /// Checks that `member_id` is a member of the group and, if the request names an instance id, that the
+    /// member is its current owner.
     pub(super) fn check_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             let holder = self.static_members.get(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
@@ -420,16 +442,17 @@ impl ClassicGroup {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Whether a request speaks of the present generation.
+    /// Checks that a request carries the current generation, and returns `ILLEGAL_GENERATION` otherwise.
     pub(super) fn check_generation(&self, generation: i32) -> Result<(), ErrorCode> {
-        // OF-01: a member that slept through a rebalance must not act for its old assignment
+        // OF-01: a member that missed a rebalance must not act on its old assignment.
         if !guard!(GroupGeneration, generation == self.generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
         Ok(())
     }
 
-    /// Every waiting request, for a group that is being dropped.
+    /// Consumes a group that is being unloaded, and returns each member's id with the tokens of its parked
+    /// JoinGroup and SyncGroup requests.
     pub(super) fn into_waiting(self) -> impl Iterator<Item = (String, Option<Token>, Option<Token>)> {
         self.members.into_values().map(|member| (member.member_id, member.join, member.sync))
     }
@@ -438,36 +461,36 @@ impl ClassicGroup {
         let members = || self.members.values();
         let waiting_join = members().filter(|member| member.join.is_some()).count();
         let waiting_sync = members().filter(|member| member.sync.is_some()).count();
-        assert_eq!(self.joined, waiting_join, "waiting joins are counted");
+        assert_eq!(self.joined, waiting_join, "the count of parked joins must be accurate");
         for (protocol, count) in &self.offers {
             let offering = members()
                 .flat_map(|member| &member.protocols)
                 .filter(|offered| &offered.name == protocol)
                 .count();
-            assert_eq!(*count, offering, "offers of {protocol} are counted");
+            assert_eq!(*count, offering, "the member count of protocol {protocol} must be accurate");
         }
         let statics = members().filter(|member| member.group_instance_id.is_some()).count();
         assert_eq!(self.static_members.len(), statics, "one member per instance id (GC-01)");
         for (instance_id, member_id) in &self.static_members {
             let named = self.members[member_id].group_instance_id.as_ref();
-            assert_eq!(named, Some(instance_id), "an instance id names its member");
+            assert_eq!(named, Some(instance_id), "an instance id must map to its member");
         }
-        assert_eq!(self.leader.is_some(), !self.members.is_empty(), "members have a leader");
+        assert_eq!(self.leader.is_some(), !self.members.is_empty(), "a group has a leader exactly if it has members");
         assert!(self.leader.iter().all(|leader| self.members.contains_key(leader)), "the leader is a member");
-        assert!(self.pending_sync.iter().all(|id| self.members.contains_key(id)), "members sync");
-        assert!(!self.pending_join.iter().any(|id| self.members.contains_key(id)), "joined once");
+        assert!(self.pending_sync.iter().all(|id| self.members.contains_key(id)), "only members can have a pending sync");
+        assert!(!self.pending_join.iter().any(|id| self.members.contains_key(id)), "a member cannot also be pending");
         let preparing = matches!(self.state, ClassicGroupState::PreparingRebalance { .. });
         let completing = self.state == ClassicGroupState::CompletingRebalance;
         let stable = self.state == ClassicGroupState::Stable;
-        assert!(preparing || waiting_join == 0, "joins wait for a rebalance only");
-        assert!(completing || waiting_sync == 0, "syncs wait for the leader only");
-        assert!(completing || stable || self.pending_sync.is_empty(), "a generation syncs");
-        assert!(!self.is_empty() || self.members.is_empty(), "empty is empty");
+        assert!(preparing || waiting_join == 0, "joins are parked only in PreparingRebalance");
+        assert!(completing || waiting_sync == 0, "syncs are parked only in CompletingRebalance");
+        assert!(completing || stable || self.pending_sync.is_empty(), "pending syncs require a generation");
+        assert!(!self.is_empty() || self.members.is_empty(), "a group in state Empty has no members");
         assert!(preparing || self.is_empty() || !self.members.is_empty(), "a generation has members");
         assert!(!completing && !stable || self.protocol.is_some(), "a generation has a protocol");
     }
 
-    /// What members and operators were told of as settled is in the log, word for word.
+    /// Asserts that the generation and assignments of a stable group match its logged metadata exactly.
     pub(super) fn assert_logged(&self, logged: Option<&GroupMetadataValue>) {
         if self.state != ClassicGroupState::Stable {
             return;

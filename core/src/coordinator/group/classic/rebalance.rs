@@ -1,4 +1,5 @@
-//! The rebalance: it begins, waits for the members, and forms the next generation.
+//! The rebalance of a classic group: starting it, waiting for the members to join, and forming the next
+//! generation. This file also manages the timers and parked requests of the members.
 
 use crate::time::from_millis;
 use std::time::Duration;
@@ -10,14 +11,16 @@ use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, records};
 use super::{ClassicGroup, ClassicGroupState, InitialDelay};
 use crate::ids::Token;
 
-/// With these assignors members give up all their partitions in each rebalance.
+/// The assignors with which members revoke all their partitions in every rebalance.
 const EAGER_ASSIGNORS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
-/// How long to wait at least for the first of a group's silent members; they may have allowed no time at all.
+/// The minimum time for which a rebalance waits again when only absent static members remain. Their rebalance
+/// timeouts may be zero.
 const REJOIN_WAIT_MIN: Duration = Duration::from_secs(1);
 
 impl GroupPlanner<'_> {
-    /// Takes up a group that was loaded: every member has its whole session time to show itself.
+    /// Resumes a classic group that was loaded from the log or downgraded, and gives every member a full
+    /// session timeout. Starts a rebalance if the group exceeds `group.max.size` or the record names no leader.
     pub(in super::super) fn resume(&mut self, group: &mut ClassicGroup, logged: &GroupMetadataValue) {
         for member_id in group.members.keys() {
             self.arm_session(group, member_id);
@@ -25,12 +28,12 @@ impl GroupPlanner<'_> {
         if group.members.len() > self.config.members_max {
             self.prepare_rebalance(group, "the group", "is over group.max.size, which was lowered");
         } else if logged.leader.is_none() && !group.members.is_empty() {
-            // A member must learn that it leads, or nobody would watch for new partitions.
+            // One member must learn that it is the leader, because only the leader watches for new partitions.
             self.prepare_rebalance(group, "", "it changed back to the classic protocol");
         }
     }
 
-    /// Begins a rebalance where none is under way, else sees whether the present one can go on.
+    /// Starts a rebalance or, if the group is already waiting for joins, completes the join phase if possible.
     pub(super) fn rebalance_or_complete(&mut self, group: &mut ClassicGroup, member_id: &str, cause: &str) {
         if matches!(group.state, ClassicGroupState::PreparingRebalance { .. }) {
             self.maybe_complete_join(group);
@@ -39,7 +42,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Begins a rebalance. `member_id` and `cause` say who made it necessary, and why.
+    /// Starts a rebalance by moving the group to `PreparingRebalance`. `member_id` and `cause` describe the
+    /// trigger for operators.
     pub(in super::super) fn prepare_rebalance(
         &mut self,
         group: &mut ClassicGroup,
@@ -62,8 +66,8 @@ impl GroupPlanner<'_> {
         group.rebalances.begin(self.now.wall, group.generation, member_id, cause).is_pause =
             group.protocol.as_deref().is_some_and(|name| EAGER_ASSIGNORS.contains(&name));
         let initial = group.is_empty().then(|| {
-            // the group is new: give more members time to join, so that the first generation is not the
-            // first of many (KIP-134)
+            // The group is new. Give more members time to join, to avoid one rebalance for each of them
+            // (KIP-134).
             let delay = self.config.initial_rebalance_delay;
             let remaining = group.rebalance_timeout().saturating_sub(delay);
             InitialDelay { delay, remaining, member_added: false }
@@ -77,14 +81,16 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Forms the generation if everyone is there, unless this is the first: that waits its time.
+    /// Forms the next generation if all members have joined, unless the initial rebalance delay is still
+    /// running.
     pub(super) fn maybe_complete_join(&mut self, group: &mut ClassicGroup) {
         if group.state == (ClassicGroupState::PreparingRebalance { initial: None }) && group.all_joined() {
             self.complete_join(group);
         }
     }
 
-    /// The time to join is over.
+    /// Handles the expiry of the join timer. Extends the initial rebalance delay if members are still arriving,
+    /// and otherwise forms the next generation.
     pub(in super::super) fn join_expired(&mut self, group: &mut ClassicGroup) {
         let ClassicGroupState::PreparingRebalance { initial } = &mut group.state else { return };
         if let Some(initial) = initial
@@ -99,8 +105,8 @@ impl GroupPlanner<'_> {
         self.complete_join(group);
     }
 
-    /// Forms the next generation of those who joined. Static members may be missing: they keep their place
-    /// until their session ends.
+    /// Ends the join phase: removes the dynamic members that did not join, and forms the next generation.
+    /// Static members that did not join remain in the group until their sessions expire.
     pub(super) fn complete_join(&mut self, group: &mut ClassicGroup) {
         self.plan.cancel(GroupTimer::Join { group_id: group.group_id.clone() });
         let absent = group.members.values().filter(|m| m.join.is_none() && m.group_instance_id.is_none());
@@ -111,12 +117,12 @@ impl GroupPlanner<'_> {
             return self.become_empty(group);
         }
         if !elect_leader(group) {
-            // nobody but silent static members: wait until they come back or their sessions end
+            // Only absent static members remain. Wait until they rejoin or their sessions expire.
             return self.arm_join(group, group.rebalance_timeout().max(REJOIN_WAIT_MIN));
         }
         next_generation(group);
         let protocol = group.select_protocol();
-        // members are let in only if all of them share a protocol
+        // A member is admitted only if it shares a protocol with all other members.
         group.protocol = Some(protocol.expect("the members of a group have a protocol in common"));
         group.subscribed_topics = group.compute_subscribed_topics();
         self.transition(group, ClassicGroupState::CompletingRebalance);
@@ -150,11 +156,12 @@ impl GroupPlanner<'_> {
             let answer = JoinGroupResponse { member_id: member_id.clone(), members, ..answer.clone() };
             self.answer_join(group, &member_id, answer);
             self.arm_session(group, &member_id);
-            group.members.get_mut(&member_id).expect("the key of a member").is_new = false;
+            group.members.get_mut(&member_id).expect("the id belongs to a member").is_new = false;
         }
     }
 
-    /// The time to ask for the assignment is over: who did not is taken out.
+    /// Handles the expiry of the sync timer: removes the members that have not sent SyncGroup, and starts a
+    /// rebalance.
     pub(in super::super) fn sync_expired(&mut self, group: &mut ClassicGroup) {
         let syncing =
             matches!(group.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
@@ -169,7 +176,8 @@ impl GroupPlanner<'_> {
         self.prepare_rebalance(group, &names, "did not ask for the assignment in time");
     }
 
-    /// A member was silent for its session time-out.
+    /// Handles the expiry of a member's session timer: removes the member or pending member, unless a parked
+    /// request keeps its session alive.
     pub(in super::super) fn session_expired(&mut self, group: &mut ClassicGroup, member_id: &str) {
         if group.pending_join.remove(member_id) {
             return self.complete_if_all_joined(group);
@@ -180,7 +188,7 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Takes a member out and goes on without it.
+    /// Removes a member, and then starts a rebalance or lets the current rebalance continue without the member.
     pub(in super::super) fn remove_and_rebalance(
         &mut self,
         group: &mut ClassicGroup,
@@ -196,15 +204,16 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Goes on as soon as nobody is missing, even in a group's first rebalance: someone was given up on.
+    /// Forms the next generation if all remaining members have joined, even during the initial rebalance delay.
+    /// Called after a member was removed.
     pub(super) fn complete_if_all_joined(&mut self, group: &mut ClassicGroup) {
         if matches!(group.state, ClassicGroupState::PreparingRebalance { .. }) && group.all_joined() {
             self.complete_join(group);
         }
     }
 
-    /// Takes a member out; whatever it waits for is answered with `UNKNOWN_MEMBER_ID`, so that it starts anew if
-    /// it is still there.
+    /// Removes a member from a classic group. Its parked requests fail with `UNKNOWN_MEMBER_ID`, so that a
+    /// client that is still alive rejoins as a new member.
     pub(super) fn remove_member(&mut self, group: &mut ClassicGroup, member_id: &str) {
         let error = ErrorCode::UnknownMemberId;
         let answer = JoinGroupResponse { error_code: error, ..JoinGroupResponse::default() };
@@ -214,10 +223,10 @@ impl GroupPlanner<'_> {
         self.cancel_session(group, member_id);
     }
 
-    /// Tells everyone who waits for the assignment that there will be none.
+    /// Clears all assignments, and fails every parked SyncGroup request with `error`.
     pub(super) fn refuse_assignment(&mut self, group: &mut ClassicGroup, error: ErrorCode) {
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
-            group.members.get_mut(&member_id).expect("the key of a member").assignment = Default::default();
+            group.members.get_mut(&member_id).expect("the id belongs to a member").assignment = Default::default();
             let answer = SyncGroupResponse { error_code: error, ..Default::default() };
             if self.answer_sync(group, &member_id, answer) {
                 self.arm_session(group, &member_id);
@@ -225,7 +234,7 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Answers a member's waiting join, if it has one.
+    /// Sends `response` to the member's parked JoinGroup request, if there is one.
     pub(super) fn answer_join(
         &mut self,
         group: &mut ClassicGroup,
@@ -239,7 +248,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Answers a member's waiting sync with an error, if it has one.
+    /// Sends the error `response` to the member's parked SyncGroup request. Returns whether the member had such
+    /// a request.
     pub(super) fn answer_sync(
         &mut self,
         group: &mut ClassicGroup,
@@ -253,7 +263,8 @@ impl GroupPlanner<'_> {
         token.is_some()
     }
 
-    /// Lets a join wait. An older one of the same member is answered: its client has given up on it.
+    /// Parks a JoinGroup request until the join phase ends. An earlier parked JoinGroup of the same member,
+    /// which the client has abandoned, fails with `REBALANCE_IN_PROGRESS`.
     pub(super) fn park_join(&mut self, group: &mut ClassicGroup, member_id: &str, token: Token) {
         let again = JoinGroupResponse {
             error_code: ErrorCode::RebalanceInProgress,
@@ -261,7 +272,7 @@ impl GroupPlanner<'_> {
             ..JoinGroupResponse::default()
         };
         self.answer_join(group, member_id, again);
-        let member = group.members.get_mut(member_id).expect("a member joins");
+        let member = group.members.get_mut(member_id).expect("the joining client is a member");
         member.join = Some(token);
         group.joined += 1;
     }
@@ -299,7 +310,8 @@ impl GroupPlanner<'_> {
     }
 }
 
-/// Sees to it that the leader is one of those who joined; false if nobody did.
+/// Ensures that the group leader is a member that has rejoined, and elects another leader if necessary. Returns
+/// `false` if no member has rejoined.
 fn elect_leader(group: &mut ClassicGroup) -> bool {
     let joined = |member_id: &String| group.members.get(member_id).is_some_and(|m| m.join.is_some());
     if !group.leader.as_ref().is_some_and(joined) {
@@ -309,7 +321,8 @@ fn elect_leader(group: &mut ClassicGroup) -> bool {
     true
 }
 
-/// Generations only grow; at the end of the numbers they begin again, as none of the old ones is alive.
+/// Increments the generation. It wraps to 0 on overflow, which is safe because no member of such an old
+/// generation is still alive.
 fn next_generation(group: &mut ClassicGroup) {
     group.generation = group.generation.checked_add(1).unwrap_or(0);
 }

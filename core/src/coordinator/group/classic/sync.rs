@@ -1,4 +1,5 @@
-//! SyncGroup: the member that leads the group brings the assignment, and each member gets its part.
+//! Plans SyncGroup requests, with which the leader of a classic group supplies the assignment and each member
+//! receives its part.
 
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
@@ -11,11 +12,12 @@ use crate::coordinator::batch_bytes;
 use crate::ids::Token;
 use crate::sorted::SortedMap;
 
-/// From this version the client says the protocol it believes in (KIP-559).
+/// The first version of SyncGroup in which the client must send the protocol type and name that it expects
+/// (KIP-559).
 const PROTOCOL_NAMED_VERSION: i16 = 5;
 
 impl GroupPlanner<'_> {
-    /// Plans a SyncGroup.
+    /// Plans a SyncGroup request.
     pub(in super::super) fn sync(
         &mut self,
         groups: &mut Groups,
@@ -54,7 +56,7 @@ impl GroupPlanner<'_> {
                     self.assign(group, &request.member_id, request.assignments);
                 }
             }
-            // also the answer to whose first answer was lost
+            // This also serves a member that retries because its first response was lost.
             ClassicGroupState::Stable => {
                 self.synced(group, &request.member_id);
                 let answer = assignment_of(group, &request.member_id);
@@ -74,10 +76,11 @@ impl GroupPlanner<'_> {
         let again =
             SyncGroupResponse { error_code: ErrorCode::RebalanceInProgress, ..SyncGroupResponse::default() };
         self.answer_sync(group, member_id, again);
-        group.members.get_mut(member_id).expect("a member syncs").sync = Some(token);
+        group.members.get_mut(member_id).expect("the syncing client is a member").sync = Some(token);
     }
 
-    /// The leader has spoken: the generation is logged, and everyone who waits is told once it is committed.
+    /// Applies the leader's assignment: logs the generation, makes the group stable, and responds to all parked
+    /// SyncGroup requests once the record is committed. Starts another rebalance if the record is too large.
     fn assign(
         &mut self,
         group: &mut ClassicGroup,
@@ -91,7 +94,7 @@ impl GroupPlanner<'_> {
         }
         let record = records::group_record(&group.group_id, &group.to_record());
         if batch_bytes([&record]) > self.config.append_bytes_max {
-            // Kafka fails the append and rebalances; so do we, without trying
+            // Kafka fails the append and rebalances. Do the same without attempting the append.
             self.refuse_assignment(group, ErrorCode::UnknownServerError);
             return self.prepare_rebalance(group, leader, "assigned more than one record can hold");
         }
@@ -104,11 +107,11 @@ impl GroupPlanner<'_> {
             leader: leader.to_owned(),
         });
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
-            let token = group.members.get_mut(&member_id).expect("the key of a member").sync.take();
+            let token = group.members.get_mut(&member_id).expect("the id belongs to a member").sync.take();
             if let Some(token) = token {
                 let answer = assignment_of(group, &member_id);
                 self.plan.reply_committed(token, GroupReply::SyncGroup(answer));
-                // its session did not end while it waited, but begins again now
+                // The session could not expire while the request was parked. Restart its timer now.
                 self.arm_session(group, &member_id);
             }
         }

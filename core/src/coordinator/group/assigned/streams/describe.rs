@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe.
+//! Describes streams groups for StreamsGroupDescribe requests.
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{

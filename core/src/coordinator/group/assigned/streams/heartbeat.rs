@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat.
+//! Plans StreamsGroupHeartbeat requests (KIP-1071).
 
 use highwater_protocol::messages::{
     CreatableTopic, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupHeartbeatRequest,
@@ -15,12 +15,12 @@ use crate::ids::Token;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// What the coordinator makes of a heartbeat.
+/// The coordinator's reply to a StreamsGroupHeartbeat request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsAnswer {
-    /// This is for the member.
+    /// The response to send to the member.
     pub response: StreamsGroupHeartbeatResponse,
-    /// Internal topics that the node shall create, with the member's rights.
+    /// The internal topics that the broker must create, using the member's permissions.
     pub missing: Vec<CreatableTopic>,
 }
 
@@ -37,7 +37,7 @@ impl StreamsAnswer {
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a StreamsGroupHeartbeat.
+    /// Plans a StreamsGroupHeartbeat request.
     pub(in crate::coordinator::group) fn streams_heartbeat(
         &mut self,
         groups: &mut Groups,
@@ -96,7 +96,7 @@ impl GroupPlanner<'_> {
             [response.active_tasks, response.standby_tasks, response.warmup_tasks] =
                 [Role::Active, Role::Standby, Role::Warmup].map(tasks);
         }
-        // The count begins again with each coordinator, so its epoch is part of the number.
+        // The change counter restarts after a failover, so the coordinator's epoch forms the upper bits.
         response.endpoint_information_epoch =
             (self.plan.epoch().0 << 20).wrapping_add(group.application.changes) & i32::MAX;
         if beat.epoch == JOINS || response.endpoint_information_epoch != request.endpoint_information_epoch {
@@ -111,7 +111,8 @@ impl GroupPlanner<'_> {
         Ok(StreamsAnswer { response, missing: group.application.layout.missing.clone() })
     }
 
-    /// The first member brings the topology, and all others must have the same.
+    /// Stores and logs the topology of the first member of an empty group. Rejects a later member whose
+    /// topology differs.
     fn take_topology(
         &mut self,
         group: &mut AssignedGroup,
@@ -149,6 +150,8 @@ impl GroupPlanner<'_> {
 }
 
 impl Application {
+    /// Returns the tasks that the member reports in all three roles, or `None` if the request omits any of the
+    /// lists.
     fn owned(&self, request: &StreamsGroupHeartbeatRequest) -> Option<Partitions> {
         let mut owned = Partitions::new();
         for (role, tasks) in [
@@ -170,7 +173,8 @@ impl Application {
 }
 
 impl AssignedGroup {
-    /// A copy that has caught up makes a new target worthwhile.
+    /// Stores the changelog offsets from a heartbeat. Invalidates the target assignment if one of the member's
+    /// copies has caught up, or if the group stops waiting for the member's first report.
     fn take_progress(&mut self, now: Instant, beat: &Beat<'_>, request: &StreamsGroupHeartbeatRequest) {
         let task = |it: &StreamsTaskOffset| {
             Some((
@@ -190,7 +194,7 @@ impl AssignedGroup {
         };
         let member = self.member_mut(beat.member_id);
         if beat.epoch == JOINS {
-            // The reports of a static member's predecessor say nothing of this process.
+            // The offsets that a static member's predecessor reported do not apply to the new process.
             member.progress = Progress::default();
         }
         let before = if member.progress.offsets.is_none() && offsets.is_some() {
@@ -208,7 +212,8 @@ impl AssignedGroup {
         self.target.is_current &= is_no_warmer && !ends_a_wait;
     }
 
-    /// Where interactive queries find the state of each partition.
+    /// Returns the active and standby partitions of each user endpoint, which clients use to route interactive
+    /// queries.
     fn endpoints(&self) -> Vec<StreamsEndpointPartitions> {
         let mut tasks = SortedMap::<_, [Partitions; 2]>::new();
         for member in self.members.values() {
@@ -250,7 +255,8 @@ fn described(known: Profile, request: &StreamsGroupHeartbeatRequest) -> Profile 
     }
 }
 
-/// Returns the topology of a member that joins.
+/// Validates a streams heartbeat. Returns the normalized topology if the member is joining, and `None`
+/// otherwise.
 fn check(
     beat: &Beat<'_>,
     request: &StreamsGroupHeartbeatRequest,

@@ -1,4 +1,5 @@
-//! Streams groups (KIP-1071): members run the tasks of one topology, and keep copies of their state.
+//! Streams groups (KIP-1071), whose members run the tasks of one topology and maintain standby copies of the
+//! tasks' state.
 
 mod describe;
 mod heartbeat;
@@ -18,32 +19,35 @@ use topology::Layout;
 
 pub use heartbeat::StreamsAnswer;
 
-/// Kafka's name of an assignor that leaves tasks where they are.
+/// Kafka's name for the assignor of streams groups, which avoids moving tasks.
 pub(super) const ASSIGNOR: &str = "sticky";
 
-/// What only a streams group has. Of all this, the topology is logged.
+/// The state that only streams groups have. Only the topology is logged.
 #[derive(Debug, Default)]
 pub(super) struct Application {
-    /// Its subtopologies are in the order of their ids.
+    /// The application's topology, with its subtopologies sorted by id.
     pub(super) topology: StreamsTopology,
     layout: Layout,
-    /// A new group waits for more members until then.
+    /// The time until which a new group waits for more members before it computes the first assignment.
     pub(super) gathers_until: Instant,
-    /// The member that has asked all others to stop.
+    /// The client id of the member that requested a shutdown of the whole application, if any.
     stopped_by: Option<String>,
-    /// Counts changes of who runs what.
+    /// A wrapping counter of changes to members and their tasks, from which the endpoint information epoch is
+    /// derived.
     changes: i32,
 }
 
-/// How far a member has read the changelogs of tasks, and where they end.
+/// The changelog offsets that a streams member has reported for its tasks, which show whether its copies of the
+/// state have caught up.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// `None` for a client that does not report them.
+    /// The member's position in the changelogs of each task. `None` if the member has not reported any offsets;
+    /// some clients never do.
     offsets: Option<SortedMap<PartitionOrTask, i64>>,
     ends: SortedMap<PartitionOrTask, i64>,
-    /// When this coordinator first heard of the member.
+    /// The time at which this coordinator received the member's first heartbeat.
     first_heartbeat_at: Option<Instant>,
-    /// It has not reported in time, so no task waits for its warm-up.
+    /// Whether the member failed to report its offsets in time. No task waits for the warm-up of such a member.
     is_overdue: bool,
 }
 
@@ -58,13 +62,15 @@ impl Application {
         self.changes = self.changes.wrapping_add(1);
     }
 
-    /// Lays the topology over these topics. Returns the number of tasks of each subtopology; none while there is an obstacle.
+    /// Resolves the topology against the topics in `image`. Returns the number of tasks of each subtopology, or
+    /// an empty map while the group is not ready.
     pub(super) fn configure(&mut self, image: &MetadataImage) -> SortedMap<Source, i32> {
         self.layout = Layout::of(&self.topology, image);
         (0..).zip(self.layout.tasks.iter().copied()).filter(|_| self.layout.obstacle.is_none()).collect()
     }
 
-    /// Why no task can run.
+    /// Returns the status that explains why no task can run, such as missing topics, or `None` if the group is
+    /// ready.
     pub(super) const fn obstacle(&self) -> Option<&StreamsStatus> {
         self.layout.obstacle.as_ref()
     }
@@ -85,7 +91,7 @@ impl Application {
             .map(|place| place as Source)
     }
 
-    /// The topics that a subtopology reads.
+    /// Iterates over the source topics and repartition topics that a subtopology reads.
     pub(super) fn inputs(&self, source: Source) -> impl Iterator<Item = &String> {
         self.subtopology(source).into_iter().flat_map(topology::inputs)
     }

@@ -1,5 +1,6 @@
-//! The target of a streams group. Tasks with state are evened out first, and then all tasks together. A task with state
-//! stays where it runs until its next owner has warmed up a copy.
+//! Computes the target assignment of a streams group. Stateful tasks are balanced first, and then all tasks
+//! together. A stateful task stays with its current owner until the next owner has warmed up a copy of the
+//! state.
 
 use super::super::assignor::{self, Pool, Seats};
 use super::super::records::{PartitionOrTask, Role};
@@ -11,12 +12,13 @@ use crate::time::Instant;
 use crate::time::from_millis;
 
 impl Progress {
-    /// Whether the member has not reported yet, and is not known as one that never does.
+    /// Returns whether the group still expects the member's first report of changelog offsets.
     const fn may_still_report(&self) -> bool {
         self.offsets.is_none() && !self.is_overdue
     }
 
-    /// Counts a heartbeat. Returns whether the group gives up waiting for the first report now, after two of its intervals.
+    /// Called for each heartbeat. Marks the member as overdue if it has not reported changelog offsets within
+    /// two `task_offset_interval_ms` of its first heartbeat. Returns `true` only for the call that marks it.
     pub(super) fn becomes_overdue(&mut self, now: Instant, config: &AssignedGroupConfig) -> bool {
         let since = *self.first_heartbeat_at.get_or_insert(now);
         let is_late =
@@ -25,7 +27,8 @@ impl Progress {
         is_late
     }
 
-    /// Whether the member's copy is good enough to run the task. Nobody waits for a client that does not report.
+    /// Returns whether the member's copy of the task's state lags by at most `lag_max` offsets. A member that
+    /// does not report offsets counts as warm, so that no task waits for it.
     pub(super) fn is_warm(&self, task: PartitionOrTask, lag_max: i64) -> bool {
         let Some(offsets) = &self.offsets else { return true };
         let read = offsets.get(&task).map_or(0, |offset| (*offset).max(0));
@@ -33,9 +36,10 @@ impl Progress {
     }
 }
 
+/// The working state for computing the target assignment of a streams group. It identifies members by index.
 struct Draft<'a> {
     members: Vec<&'a Member>,
-    /// Who has which task now, in the order of the roles.
+    /// The role and index of each member that currently has a task, sorted by role.
     copies: SortedMap<PartitionOrTask, SortedSet<(Role, usize)>>,
     targets: Vec<Partitions>,
 }
@@ -60,7 +64,7 @@ impl AssignedGroup {
             .flat_map(|(owner, tasks)| tasks.iter().map(move |task| (*task, owner)));
         let mut owners: Vec<_> = owners.collect();
         draft.spread(stateless);
-        // Warm-ups that have begun go on.
+        // Sort the warm-ups in progress first, so that they continue within the limit.
         owners.sort_by_key(|(task, _)| draft.copies_of(*task).all(|(role, _)| role != Role::Warmup));
         let mut warmups = config.warmups_max;
         for (task, owner) in owners {
@@ -105,8 +109,9 @@ impl<'a> Draft<'a> {
         self.copies.get(&task).into_iter().flatten().copied()
     }
 
-    /// Spreads the tasks evenly over the members, and moves as few as it can. A task's present owner is the member that warms it
-    /// up. Without one it is the member that runs it, and then a member that has a standby of it.
+    /// Distributes `units` evenly over the members, and moves as few tasks as possible. The member that warms a
+    /// task up counts as its owner; failing that, the member that runs it, and then a member that has a standby
+    /// copy.
     fn spread(&mut self, units: Vec<PartitionOrTask>) {
         let holder = |task: &PartitionOrTask| {
             Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != Role::Warmup)?.1))
@@ -127,24 +132,27 @@ impl<'a> Draft<'a> {
         assignor::add(&seats, &[Pool { members: everybody.collect(), units }], &mut self.targets);
     }
 
-    /// The member that has the task's state, if its next owner lacks it.
+    /// Returns the member that must continue to run `task` because it has the state and the next `owner` has
+    /// not caught up. Returns `None` if the task can move now.
     fn must_stay_with(
         &self,
         task: PartitionOrTask,
         owner: usize,
         config: &AssignedGroupConfig,
     ) -> Option<usize> {
-        // If the owner has the only copy, nobody else could run the task meanwhile.
+        // If the next owner has the only copy, no other member could run the task in the meantime.
         let (_, runner) = self.copies_of(task).next().filter(|(_, runner)| *runner != owner)?;
         let is_ready = self.process(runner) == self.process(owner)
             || self.members[owner].progress.is_warm(task, config.recovery_lag_max);
-        // A new coordinator has no reports yet, but only members that report are given warm-ups.
+        // After a failover the coordinator has no reports yet. Only members that report are given warm-ups, so
+        // wait for this member's report.
         let is_unheard = self.members[owner].progress.may_still_report()
             && self.copies_of(task).any(|copy| copy == (Role::Warmup, owner));
         (config.warmups_max > 0 && (is_unheard || !is_ready)).then_some(runner)
     }
 
-    /// Each standby is in a process of its own: where a copy is already, else in another rack, else with the least work.
+    /// Assigns up to `count` standby copies of `task`, each in a process that none of the `occupied` members
+    /// uses. Prefers members that already have a copy, then members in another rack, then the least loaded.
     fn add_standbys(&mut self, task: PartitionOrTask, mut busy: Vec<usize>, count: usize) {
         for _ in 0..count {
             let rack = |member: usize| &self.members[member].profile.rack;

@@ -1,4 +1,5 @@
-//! From a topology and the cluster's topics to the number of tasks, and to the internal topics that must be created.
+//! Validates a streams topology, and resolves it against the cluster's topics to find the number of tasks and
+//! the internal topics that must be created.
 
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, StreamsCopartitionGroup, StreamsStatus, StreamsSubtopology,
@@ -8,7 +9,8 @@ use highwater_protocol::messages::{
 use crate::metadata::{MetadataImage, topic_name};
 use crate::sorted::{SortedMap, SortedSet};
 
-/// Bound the time of a layout, which runs under the coordinator's lock.
+/// The maximum number of subtopologies in a topology. Together with `TOPICS_MAX`, it bounds the time to resolve
+/// a topology, which happens under the coordinator's lock.
 const SUBTOPOLOGIES_MAX: usize = 1000;
 const TOPICS_MAX: usize = 10_000;
 
@@ -19,7 +21,8 @@ pub(super) fn inputs(subtopology: &StreamsSubtopology) -> impl Iterator<Item = &
         .chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
 }
 
-/// Topics that are joined, and so need the same number of partitions. `None` stands for an index that points to no topic.
+/// Iterates over the topics of a copartition group, which are joined and so need the same number of partitions.
+/// Yields `None` for an index that is out of range.
 fn joined<'a>(
     of: &'a StreamsSubtopology,
     group: &'a StreamsCopartitionGroup,
@@ -30,7 +33,8 @@ fn joined<'a>(
     sources.chain(group.repartition_source_topics.iter().map(repartitioned))
 }
 
-/// Checks what does not depend on the cluster, and puts it in an order in which equal topologies are equal.
+/// Validates the properties of a topology that do not depend on the cluster, and sorts its lists so that
+/// equivalent topologies compare equal. The error is a message for the client.
 pub(super) fn normalized(mut topology: StreamsTopology) -> Result<StreamsTopology, String> {
     let joins = || {
         topology
@@ -74,11 +78,12 @@ pub(super) fn normalized(mut topology: StreamsTopology) -> Result<StreamsTopolog
     Ok(topology)
 }
 
+/// The result of resolving a streams topology against the cluster's topics.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
-    /// How many tasks each subtopology has.
+    /// The number of tasks of each subtopology, by index.
     pub(super) tasks: Vec<i32>,
-    /// How many partitions each topic has, or needs.
+    /// The number of partitions that each topic has, or that an internal topic needs, by topic name.
     pub(super) partitions: SortedMap<String, i32>,
     pub(super) missing: Vec<CreatableTopic>,
     pub(super) obstacle: Option<StreamsStatus>,
@@ -122,7 +127,9 @@ impl Layout {
         topics.filter_map(|name| self.partitions.get(name)).copied().max().unwrap_or(0)
     }
 
-    /// A repartition topic without a number of its own has that of its widest writer, unless it is joined with another topic.
+    /// Computes the partition counts of the repartition topics and the task count of each subtopology. A
+    /// repartition topic without an explicit count takes the largest count among the topics that feed it,
+    /// unless it is copartitioned with another topic.
     fn count_tasks(&mut self, all: &[StreamsSubtopology]) -> Result<(), StreamsStatus> {
         let mut flexible = SortedSet::new();
         for topic in all.iter().flat_map(|of| &of.repartition_source_topics) {
@@ -158,14 +165,16 @@ impl Layout {
         Ok(())
     }
 
-    /// Gives each flexible topic the partitions of the widest topic that feeds it, however indirectly. The widest topics go first, so
-    /// the first count that reaches a subtopology is its last. Returns how many subtopologies it has visited.
+    /// Gives each repartition topic without an explicit partition count (`flexible`) the largest count among
+    /// the topics that feed it, directly or indirectly. Topics are processed in descending order of count, so
+    /// the first count that reaches a subtopology is final. Returns the number of subtopologies visited.
     fn widen(&mut self, all: &[StreamsSubtopology], flexible: &SortedSet<&String>) -> usize {
         let mut readers = SortedMap::<&String, Vec<usize>>::new();
         for (place, of) in all.iter().enumerate() {
             inputs(of).for_each(|name| readers.entry(name).or_default().push(place));
         }
-        // The last one is the widest. What it feeds gets its count and goes on top, so they stay in order.
+        // The top of the stack has the largest count. The topics that it feeds are pushed with the same count,
+        // so the stack stays sorted.
         let mut waiting: Vec<(i32, &String)> =
             readers.keys().map(|name| (self.partitions[*name], *name)).collect();
         waiting.sort_unstable();
@@ -244,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_long_chain_is_laid_out_with_one_visit_of_each_subtopology() {
-        // Each subtopology writes for the one before it. The last reads a narrow source, and the one in the middle a wide one.
+        // Each subtopology feeds the previous one. The last reads a source with few partitions, and the middle
+        // one a source with many.
         let link = |place: usize| StreamsSubtopology {
             source_topics: match place {
                 500 => vec!["wide".to_owned()],
