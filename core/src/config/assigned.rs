@@ -1,4 +1,5 @@
-//! The settings of groups that the broker assigns, as values.
+//! Typed settings of the groups whose assignment the broker computes: consumer groups (KIP-848) and streams
+//! groups (KIP-1071).
 
 use std::time::Duration;
 
@@ -7,39 +8,48 @@ use super::{BROKER, ConfigMap, GROUP, Layers, list};
 /// The effective settings of a consumer group (KIP-848) or a streams group (KIP-1071).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AssignedGroupConfig {
-    /// `consumer.heartbeat.interval.ms`; this and the next three have a twin for `streams`.
+    /// `consumer.heartbeat.interval.ms` or `streams.heartbeat.interval.ms`: the interval at which members send
+    /// heartbeats.
     pub heartbeat_interval_ms: i32,
-    /// `consumer.session.timeout.ms`
+    /// `consumer.session.timeout.ms` or `streams.session.timeout.ms`: the time without a heartbeat after which
+    /// the coordinator removes a member.
     pub session_timeout_ms: i32,
-    /// `consumer.assignment.interval.ms`
+    /// `consumer.assignment.interval.ms` or `streams.assignment.interval.ms`: the minimum time between two
+    /// computations of the assignment.
     pub assignment_interval: Duration,
-    /// `group.consumer.max.size`
+    /// `group.consumer.max.size` or `group.streams.max.size`: the maximum number of members in the group.
     pub members_max: usize,
-    /// Those of `group.consumer.assignors` that there are. The first is the default.
+    /// The assignors listed in `group.consumer.assignors` that this broker supports. The first is the default.
     pub assignors: Vec<&'static str>,
-    /// By `group.consumer.migration.policy`: whether a classic group with members may become a consumer group.
+    /// Whether `group.consumer.migration.policy` allows converting a non-empty classic group to a consumer
+    /// group.
     pub may_upgrade: bool,
-    /// The same for the way back.
+    /// Whether `group.consumer.migration.policy` allows converting a non-empty consumer group back to a classic
+    /// group.
     pub may_downgrade: bool,
-    /// `streams.initial.rebalance.delay.ms`
+    /// `streams.initial.rebalance.delay.ms`: how long a new streams group waits for more members before its
+    /// first assignment.
     pub initial_delay: Duration,
-    /// `streams.num.standby.replicas`
+    /// `streams.num.standby.replicas`: the number of standby replicas of each task's state.
     pub standbys: usize,
-    /// `streams.num.warmup.replicas`
+    /// `streams.num.warmup.replicas`: the maximum number of warm-up replicas in the group at one time.
     pub warmups_max: usize,
-    /// `streams.acceptable.recovery.lag`
+    /// `streams.acceptable.recovery.lag`: the maximum lag, in records, at which a member counts as caught up
+    /// and can take over a task.
     pub recovery_lag_max: i64,
-    /// `streams.task.offset.interval.ms`
+    /// `streams.task.offset.interval.ms`: the interval at which members report their task offsets.
     pub task_offset_interval_ms: i32,
 }
 
 impl AssignedGroupConfig {
-    /// The assignor that evens out the partitions of all topics together.
+    /// The name of the assignor that spreads the partitions of all subscribed topics evenly over the members.
     pub(crate) const UNIFORM: &str = "uniform";
-    /// The assignor that keeps partitions of one number together.
+    /// The name of the assignor that assigns equally numbered partitions of different topics to the same
+    /// member.
     pub(crate) const RANGE: &str = "range";
 
-    /// Of a consumer group with these overrides.
+    /// Resolves the effective settings of a consumer group from the group's `overrides` and the broker's
+    /// settings.
     pub fn of_consumers(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
         let values = Values(layers, overrides);
         let policy = values.text("group.consumer.migration.policy").to_lowercase();
@@ -61,7 +71,8 @@ impl AssignedGroupConfig {
         }
     }
 
-    /// Of a streams group with these overrides.
+    /// Resolves the effective settings of a streams group from the group's `overrides` and the broker's
+    /// settings.
     pub fn of_streams(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
         let values = Values(layers, overrides);
         Self {
@@ -79,14 +90,16 @@ impl AssignedGroupConfig {
     }
 }
 
+/// Reads effective values from the broker's configuration layers and one group's overrides.
 struct Values<'a>(&'a Layers<'a>, &'a ConfigMap);
 
 impl Values<'_> {
-    /// A setting of the group or of the broker. A value that is bad nevertheless counts as not set.
+    /// Returns the effective value of the group or broker setting `name`. An invalid value falls back to the
+    /// default.
     fn text(&self, name: &str) -> String {
         let of_group = GROUP.definition(name).map(|setting| (setting, self.0.group(self.1, setting)));
         let of_broker = || BROKER.definition(name).map(|setting| (setting, self.0.broker(setting)));
-        let (setting, value) = of_group.or_else(of_broker).expect("typed views name settings of the tables");
+        let (setting, value) = of_group.or_else(of_broker).expect("typed configs read only defined settings");
         let value = value.text.filter(|text| setting.validate(text).is_ok());
         value.as_deref().or(setting.default).unwrap_or_default().trim().to_owned()
     }

@@ -1,7 +1,7 @@
-//! A broker's settings in the types that the rest of the code works with.
+//! A broker's effective settings as typed fields.
 //!
-//! They can be read again whenever a setting changes while the broker runs. Listeners, directories and the node's id
-//! are not here: the node reads those once, when it starts.
+//! The settings can be resolved again whenever one of them changes at runtime. Listeners, directories and the
+//! node id are not included: the node reads them once at startup.
 
 use super::layers::{ConfigMap, Layers};
 use super::schema::listener_setting;
@@ -13,235 +13,277 @@ use crate::sorted::SortedMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The effective settings of a broker. Times are in milliseconds, `None` is "no limit".
+/// The effective settings of a broker. Integer times are in milliseconds unless the field name gives another
+/// unit, and a limit of `None` means unlimited.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BrokerConfig {
-    /// `auto.create.topics.enable`
+    /// `auto.create.topics.enable`: whether the broker creates a missing topic when a client requests it.
     pub auto_create_topics: bool,
-    /// `delete.topic.enable`
+    /// `delete.topic.enable`: whether clients may delete topics.
     pub delete_topic: bool,
-    /// `num.partitions`
+    /// `num.partitions`: the default number of partitions of a new topic.
     pub num_partitions: i32,
-    /// `default.replication.factor`
+    /// `default.replication.factor`: the default replication factor of a new topic.
     pub default_replication_factor: i16,
-    /// `broker.rack`
+    /// `broker.rack`: the rack or zone of this broker; `None` if unset or empty.
     pub rack: Option<String>,
 
-    /// `socket.request.max.bytes`: the largest request
+    /// `socket.request.max.bytes`: the maximum size of a request.
     pub request_bytes_max: i32,
-    /// `queued.max.request.bytes`: memory for long requests that are on their way in; Kafka's −1 is no limit
+    /// `queued.max.request.bytes`: the memory limit, in bytes, for large incoming requests. `None` (Kafka's −1)
+    /// means unlimited.
     pub request_memory_max: Option<u64>,
-    /// `socket.send.buffer.bytes`; −1 leaves it to the operating system
+    /// `socket.send.buffer.bytes`: the send buffer size of a client connection; −1 uses the operating system's
+    /// default.
     pub socket_send_buffer_bytes: i32,
-    /// `socket.receive.buffer.bytes`; −1 leaves it to the operating system
+    /// `socket.receive.buffer.bytes`: the receive buffer size of a client connection; −1 uses the operating
+    /// system's default.
     pub socket_receive_buffer_bytes: i32,
-    /// `highwater.busy.poll.us`
+    /// `highwater.busy.poll.us`: how long a thread busy-polls for the next request of a client that sends small
+    /// requests in sequence; 0 disables busy polling.
     pub busy_poll_micros: u64,
-    /// `highwater.time.slice.us`
+    /// `highwater.time.slice.us`: the Linux scheduler time slice for the threads that handle requests; 0 uses
+    /// the kernel's default.
     pub time_slice_micros: u64,
-    /// `max.connections`
+    /// `max.connections`: the maximum number of open connections on the broker.
     pub connections_max: i32,
-    /// `max.connections.per.ip`
+    /// `max.connections.per.ip`: the maximum number of open connections from one IP address.
     pub connections_per_ip_max: i32,
-    /// `max.connections.per.ip.overrides`
+    /// `max.connections.per.ip.overrides`: connection limits for individual IP addresses, which replace the
+    /// general per-address limit.
     pub connections_per_ip_overrides: SortedMap<IpAddr, i32>,
-    /// `max.connection.creation.rate`: new connections per second
+    /// `max.connection.creation.rate`: the maximum number of new connections per second.
     pub connection_creation_rate_max: i32,
-    /// What single listeners may have, by their names in capitals
+    /// The connection limits of individual listeners, keyed by upper-case listener name.
     pub listener_limits: SortedMap<String, ListenerLimits>,
-    /// `connections.max.idle.ms`; negative in Kafka is never
+    /// `connections.max.idle.ms`: the idle time after which the broker closes a connection. `None` (a negative
+    /// value in Kafka) means never.
     pub connections_idle_ms_max: Option<i64>,
-    /// `request.timeout.ms`
+    /// `request.timeout.ms`: how long the broker tries to forward a client's request to the controller.
     pub request_timeout_ms: i32,
-    /// `max.request.partition.size.limit`: partitions in a DescribeTopicPartitions answer
+    /// `max.request.partition.size.limit`: the maximum number of partitions in a DescribeTopicPartitions
+    /// response.
     pub request_partitions_max: i32,
 
-    /// `fetch.max.bytes`: the largest answer to a fetch
+    /// `fetch.max.bytes`: the maximum size of the records in a fetch response.
     pub fetch_bytes_max: i32,
-    /// `max.incremental.fetch.session.cache.slots`
+    /// `max.incremental.fetch.session.cache.slots`: the maximum number of cached fetch sessions.
     pub fetch_sessions_max: i32,
 
-    /// `log.retention.check.interval.ms`
+    /// `log.retention.check.interval.ms`: the interval between checks for segments that exceed their retention.
     pub log_retention_check_interval_ms: i64,
-    /// `log.initial.task.delay.ms`: before the first background work on the logs
+    /// `log.initial.task.delay.ms`: the delay between startup and the first retention or compaction run.
     pub log_initial_task_delay_ms: i64,
-    /// `log.cleaner.enable`
+    /// `log.cleaner.enable`: whether log compaction is enabled.
     pub log_cleaner: bool,
-    /// `log.cleaner.backoff.ms`
+    /// `log.cleaner.backoff.ms`: the pause between two rounds of compaction.
     pub log_cleaner_backoff_ms: i64,
-    /// `log.cleaner.dedupe.buffer.size`
+    /// `log.cleaner.dedupe.buffer.size`: the memory that compaction may use for its map of keys.
     pub log_cleaner_dedupe_bytes: i64,
-    /// `log.flush.offset.checkpoint.interval.ms`
+    /// `log.flush.offset.checkpoint.interval.ms`: the interval at which the broker checkpoints the recovery
+    /// points of its logs.
     pub log_flush_checkpoint_interval_ms: i32,
-    /// `log.segment.delete.delay.ms`: how long the files of a deleted replica stay
+    /// `log.segment.delete.delay.ms`: how long the files of a deleted replica remain on disk.
     pub log_delete_delay_ms: i64,
-    /// `replica.high.watermark.checkpoint.interval.ms`
+    /// `replica.high.watermark.checkpoint.interval.ms`: Kafka's interval between checkpoints of high
+    /// watermarks. The setting has no effect in this broker.
     pub high_watermark_checkpoint_interval_ms: i64,
-    /// `replica.lag.time.max.ms`
+    /// `replica.lag.time.max.ms`: how long a follower may lag before the leader removes it from the ISR.
     pub replica_lag_ms_max: i64,
-    /// `replica.fetch.wait.max.ms`
+    /// `replica.fetch.wait.max.ms`: how long a follower's fetch waits at the leader for new records.
     pub replica_fetch_wait_ms_max: i32,
-    /// `replica.fetch.backoff.ms`
+    /// `replica.fetch.backoff.ms`: the maximum backoff of a follower after failed fetches.
     pub replica_fetch_backoff_ms: i32,
-    /// `replica.fetch.max.bytes`
+    /// `replica.fetch.max.bytes`: the size limit per partition in a follower's fetch.
     pub replica_fetch_bytes_max: i32,
-    /// `replica.fetch.response.max.bytes`
+    /// `replica.fetch.response.max.bytes`: the size limit for all partitions together in a follower's fetch.
     pub replica_fetch_response_bytes_max: i32,
-    /// `leader.replication.throttled.rate`: bytes per second that throttled replicas here give to followers (KIP-73)
+    /// `leader.replication.throttled.rate`: the bytes per second that this broker's throttled leaders may send
+    /// to followers (KIP-73). `None` means unlimited.
     pub leader_throttled_rate: Option<i64>,
-    /// `follower.replication.throttled.rate`: bytes per second that throttled replicas here copy
+    /// `follower.replication.throttled.rate`: the bytes per second that this broker's throttled followers may
+    /// fetch. `None` means unlimited.
     pub follower_throttled_rate: Option<i64>,
-    /// `replication.quota.window.num` and `replication.quota.window.size.seconds`
+    /// `replication.quota.window.num` and `replication.quota.window.size.seconds`: the sampling windows of the
+    /// replication throttles.
     pub replication_quota_window: QuotaWindow,
-    /// `replica.selector.class` (KIP-392)
+    /// Whether `replica.selector.class` selects the rack-aware selector, so that consumers fetch from a replica
+    /// in their own rack (KIP-392).
     pub is_selector_rack_aware: bool,
-    /// `highwater.disk.free.bytes.min`
+    /// `highwater.disk.free.bytes.min`: the free disk space below which the broker logs a warning; 0 disables
+    /// the warning.
     pub disk_free_bytes_min: i64,
-    /// `highwater.scrub.bytes.per.second`
+    /// `highwater.scrub.bytes.per.second`: the rate at which the scrubber rereads closed segments to detect
+    /// corruption; 0 disables scrubbing.
     pub scrub_bytes_per_second: i64,
-    /// The sizes and intervals of work in the background.
+    /// The sizes and intervals of background log maintenance.
     pub upkeep: UpkeepConfig,
-    /// The object store, and how it is used.
+    /// The settings of tiered storage and backups, including the object store.
     pub tiering: TieringConfig,
-    /// `producer.id.expiration.ms`
+    /// `producer.id.expiration.ms`: how long a partition retains the state of an inactive producer.
     pub producer_id_expiration_ms: i32,
-    /// `producer.id.expiration.check.interval.ms`
+    /// `producer.id.expiration.check.interval.ms`: the interval between checks for expired producer ids.
     pub producer_id_check_interval_ms: i32,
 
     /// The classic group coordinator's limits.
     pub group: GroupLimits,
-    /// The offsets topic and what is kept in it.
+    /// The settings of the `__consumer_offsets` topic and of committed offsets.
     pub offsets: OffsetsConfig,
-    /// What share groups may have, and the topic of their state.
+    /// The broker-wide limits of share groups, and the settings of the `__share_group_state` topic.
     pub share: ShareLimits,
 
-    /// `quota.window.num` and `quota.window.size.seconds`
+    /// `quota.window.num` and `quota.window.size.seconds`: the sampling windows of client quotas.
     pub quota_window: QuotaWindow,
-    /// `controller.quota.window.num` and `controller.quota.window.size.seconds`
+    /// `controller.quota.window.num` and `controller.quota.window.size.seconds`: the sampling windows of the
+    /// controller mutation quota.
     pub controller_quota_window: QuotaWindow,
 
-    /// `transaction.max.timeout.ms`
+    /// `transaction.max.timeout.ms`: the longest transaction timeout that a producer may request.
     pub transaction_timeout_ms_max: i32,
-    /// The topic of transactions and what is kept in it.
+    /// The settings of the `__transaction_state` topic and of transactions.
     pub transactions: TransactionsConfig,
-    /// `auto.leader.rebalance.enable`
+    /// `auto.leader.rebalance.enable`: whether leadership moves back to the preferred replica automatically.
     pub auto_leader_rebalance: bool,
-    /// `leader.imbalance.check.interval.seconds`
+    /// `leader.imbalance.check.interval.seconds`: the interval between checks for partitions that their
+    /// preferred replica could lead.
     pub leader_imbalance_check_interval_seconds: i64,
-    /// `controlled.shutdown.enable`
+    /// `controlled.shutdown.enable`: whether the broker hands over the leadership of its partitions before it
+    /// stops.
     pub controlled_shutdown: bool,
-    /// `broker.session.timeout.ms`
+    /// `broker.session.timeout.ms`: the time without a heartbeat after which the controller fences a broker.
     pub broker_session_timeout_ms: i32,
-    /// `broker.heartbeat.interval.ms`
+    /// `broker.heartbeat.interval.ms`: the interval between a broker's heartbeats to the controller.
     pub broker_heartbeat_interval_ms: i32,
 }
 
-/// What one listener may have beside the broker's own limits.
+/// The connection limits of one listener, which apply in addition to the broker-wide limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListenerLimits {
-    /// `listener.name.NAME.max.connections`
+    /// `listener.name.NAME.max.connections`: the maximum number of open connections on the listener; `None` if
+    /// unset.
     pub connections_max: Option<i32>,
-    /// `listener.name.NAME.max.connection.creation.rate`: new connections per second
+    /// `listener.name.NAME.max.connection.creation.rate`: the maximum number of new connections per second on
+    /// the listener; `None` if unset.
     pub connection_creation_rate_max: Option<i32>,
 }
 
 /// Limits of the classic group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupLimits {
-    /// `group.min.session.timeout.ms`
+    /// `group.min.session.timeout.ms`: the shortest session timeout that a member may request.
     pub session_timeout_ms_min: i32,
-    /// `group.max.session.timeout.ms`
+    /// `group.max.session.timeout.ms`: the longest session timeout that a member may request.
     pub session_timeout_ms_max: i32,
-    /// `group.initial.rebalance.delay.ms`
+    /// `group.initial.rebalance.delay.ms`: how long a new group waits for more members before its first
+    /// rebalance.
     pub initial_rebalance_delay_ms: i32,
-    /// `group.max.size`
+    /// `group.max.size`: the maximum number of members in a group.
     pub size_max: i32,
 }
 
-/// The offsets topic and what is kept in it.
+/// The settings of the `__consumer_offsets` topic and of the committed offsets that it stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetsConfig {
-    /// `offsets.topic.num.partitions`
+    /// `offsets.topic.num.partitions`: the number of partitions of `__consumer_offsets`.
     pub topic_partitions: i32,
-    /// `offsets.topic.replication.factor`, at most as many as there are brokers
+    /// `offsets.topic.replication.factor`: the replication factor of `__consumer_offsets`. Topic creation caps
+    /// it at the number of brokers.
     pub topic_replication_factor: i16,
-    /// `offsets.topic.segment.bytes`
+    /// `offsets.topic.segment.bytes`: the segment size of `__consumer_offsets`.
     pub topic_segment_bytes: i32,
-    /// `offsets.retention.minutes`, in milliseconds
+    /// `offsets.retention.minutes`, converted to milliseconds: how long committed offsets are retained after
+    /// their group becomes empty.
     pub retention_ms: i64,
-    /// `offsets.retention.check.interval.ms`
+    /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub retention_check_interval_ms: i64,
-    /// `offset.metadata.max.bytes`
+    /// `offset.metadata.max.bytes`: the maximum length of the metadata string of a committed offset.
     pub metadata_bytes_max: i32,
-    /// `offsets.commit.timeout.ms`
+    /// `offsets.commit.timeout.ms`: how long an offset commit waits for replication before it fails.
     pub commit_timeout_ms: i32,
 }
 
-/// The sizes and intervals of work in the background. The defaults suit real disks; the simulator shrinks them.
+/// The sizes and intervals of background log maintenance: checkpoints, compaction, disk checks and scrubbing.
+/// The defaults suit real disks; the simulator uses smaller values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UpkeepConfig {
-    /// `highwater.checkpoint.grown.bytes`
+    /// `highwater.checkpoint.grown.bytes`: the growth after which an idle log is flushed and checkpointed. A
+    /// busy log is flushed after 64 times this size.
     pub grown_bytes: u64,
-    /// `highwater.checkpoint.rolled.interval.ms`
+    /// `highwater.checkpoint.rolled.interval.ms`: the minimum time between two checkpoint writes for rolled
+    /// segments or grown logs. A log without an append for this long counts as idle.
     pub rolled_interval: Duration,
-    /// `highwater.cleaner.step.bytes`
+    /// `highwater.cleaner.step.bytes`: the number of bytes that compaction reads in one step.
     pub cleaner_step_bytes: u32,
-    /// `highwater.cleaner.steps.per.turn`
+    /// `highwater.cleaner.steps.per.turn`: the number of steps after which compaction yields to other
+    /// maintenance, such as retention.
     pub cleaner_steps_per_turn: u32,
-    /// `highwater.clock.jump.wait.ms`
+    /// `highwater.clock.jump.wait.ms`: how long a node waits after a jump of its wall clock before it expires
+    /// data by the new time.
     pub clock_jump_wait: Duration,
-    /// `highwater.disk.full.check.interval.ms`
+    /// `highwater.disk.full.check.interval.ms`: the interval between checks whether a full disk has free space
+    /// again.
     pub full_disk_check_interval: Duration,
-    /// `highwater.disk.spare.bytes`
+    /// `highwater.disk.spare.bytes`: the disk space reserved for the batches that are being written when the
+    /// disk becomes full.
     pub disk_spare_bytes: u64,
-    /// `highwater.disk.stall.ms`
+    /// `highwater.disk.stall.ms`: how long a write or sync may block before the broker hands over the
+    /// leadership of its partitions.
     pub disk_stall: Duration,
-    /// `highwater.log.step.bytes`
+    /// `highwater.log.step.bytes`: the number of log bytes that one step of a long operation processes, for
+    /// example in recovery or in loading a coordinator.
     pub log_step_bytes: u32,
-    /// `highwater.metadata.spare.bytes`
+    /// `highwater.metadata.spare.bytes`: the disk space reserved for the metadata log, so that topics can be
+    /// deleted on a full disk.
     pub metadata_spare_bytes: u32,
-    /// `highwater.scrub.initial.delay.ms`
+    /// `highwater.scrub.initial.delay.ms`: the delay between startup and the scrubber's first pass over the
+    /// closed segments.
     pub scrub_initial_delay: Duration,
-    /// `highwater.scrub.interval.ms`
+    /// `highwater.scrub.interval.ms`: the minimum time between the starts of two scrub passes over the closed
+    /// segments.
     pub scrub_interval: Duration,
-    /// `highwater.scrub.read.bytes.max`
+    /// `highwater.scrub.read.bytes.max`: the maximum size of one read by the scrubber.
     pub scrub_read_bytes_max: u32,
 }
 
-/// The topic of transactions and what is kept in it.
+/// The settings of the `__transaction_state` topic and of transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionsConfig {
-    /// `transaction.state.log.num.partitions`
+    /// `transaction.state.log.num.partitions`: the number of partitions of `__transaction_state`.
     pub topic_partitions: i32,
-    /// `transaction.state.log.replication.factor`, at most as many as there are brokers
+    /// `transaction.state.log.replication.factor`: the replication factor of `__transaction_state`. Topic
+    /// creation caps it at the number of brokers.
     pub topic_replication_factor: i16,
-    /// `transaction.state.log.segment.bytes`
+    /// `transaction.state.log.segment.bytes`: the segment size of `__transaction_state`.
     pub topic_segment_bytes: i32,
-    /// `transaction.state.log.min.isr`
+    /// `transaction.state.log.min.isr`: the minimum ISR size of `__transaction_state`.
     pub topic_insync_replicas_min: i32,
-    /// `transactional.id.expiration.ms`
+    /// `transactional.id.expiration.ms`: the time after which an unused transactional id expires.
     pub id_expiration_ms: i32,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: the interval between checks for expired
+    /// transactional ids.
     pub expiration_check_interval_ms: i32,
-    /// `highwater.transaction.epoch.max`
+    /// `highwater.transaction.epoch.max`: the highest epoch of a transactional producer, after which it
+    /// receives a new producer id.
     pub epoch_max: i16,
-    /// `highwater.transaction.aborted.per.read.max`
+    /// `highwater.transaction.aborted.per.read.max`: the maximum number of aborted transactions that one
+    /// `read_committed` read of a partition covers.
     pub aborted_per_read_max: u32,
-    /// `highwater.transaction.large.partitions.min`
+    /// `highwater.transaction.large.partitions.min`: the partition count from which a transaction's further
+    /// partitions are batched for a few milliseconds and added with one record.
     pub large_partitions_min: u32,
 }
 
-/// Over how many windows of which length a quota's rate is measured.
+/// The number and length of the sampling windows over which a quota's rate is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaWindow {
-    /// How many windows are kept, the current one included.
+    /// The number of retained windows, including the current window.
     pub count: i32,
-    /// The length of one, in seconds.
+    /// The length of one window, in seconds.
     pub seconds: i32,
 }
 
 impl Default for BrokerConfig {
-    /// A broker with no settings.
+    /// Returns the configuration of a broker on which no setting is set.
     fn default() -> Self {
         let empty = ConfigMap::new();
         Self::resolve(&Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty })
@@ -249,7 +291,8 @@ impl Default for BrokerConfig {
 }
 
 impl BrokerConfig {
-    /// The effective settings. Values are checked where they enter; one that is bad nevertheless counts as not set.
+    /// Resolves the effective settings of a broker. Values are validated when they are set; a value that is
+    /// invalid nevertheless falls back to the default.
     pub fn resolve(layers: &Layers<'_>) -> Self {
         let read = Reader::new(layers);
         Self {
@@ -321,7 +364,8 @@ impl BrokerConfig {
         }
     }
 
-    /// Checks what no single setting's range says: that settings fit together.
+    /// Checks the constraints that a single setting's definition cannot express, such as consistency between
+    /// settings.
     pub fn validate(layers: &Layers<'_>) -> Result<(), InvalidValue> {
         let read = Reader::new(layers);
         for name in ["log.retention.ms", "log.retention.minutes", "log.retention.hours"] {
@@ -331,7 +375,7 @@ impl BrokerConfig {
             }
         }
         if let Some(text) = read.text("log.segment.bytes") {
-            let definition = BROKER.definition("log.segment.bytes").expect("it was just read");
+            let definition = BROKER.definition("log.segment.bytes").expect("the setting was just read, so it is defined");
             definition.check_segment_bytes(&text, segment_bytes_min(layers))?;
         }
         if let Some(text) = read.text("max.connections.per.ip.overrides") {
@@ -361,7 +405,7 @@ impl GroupLimits {
 
 impl UpkeepConfig {
     fn resolve(read: &Reader<'_>) -> Self {
-        // The table allows no negative value for any of them.
+        // The definitions of these settings allow no negative values.
         Self {
             grown_bytes: read.long("highwater.checkpoint.grown.bytes").unsigned_abs(),
             rolled_interval: Duration::from_millis(
@@ -386,7 +430,8 @@ impl UpkeepConfig {
     }
 }
 
-/// The smallest size of segments that may be set. A size that is set already stays in force, whatever this says.
+/// Returns `highwater.segment.bytes.min`, the smallest segment size that may be configured. A smaller size that
+/// is already configured remains in effect.
 pub(super) fn segment_bytes_min(layers: &Layers<'_>) -> i32 {
     Reader::new(layers).int("highwater.segment.bytes.min")
 }
@@ -422,6 +467,7 @@ impl OffsetsConfig {
     }
 }
 
+/// Reads the effective values of broker settings as Rust types. An invalid value falls back to the default.
 pub(super) struct Reader<'a> {
     layers: &'a Layers<'a>,
 }
@@ -433,21 +479,22 @@ impl<'a> Reader<'a> {
 
     pub(super) fn text(&self, name: &'static str) -> Option<String> {
         let definition =
-            BROKER.definition(name).expect("typed views name settings of the table, a test reads all");
+            BROKER.definition(name).expect("typed configs read only defined settings, which a test checks");
         let value = self.layers.broker(definition).text.filter(|text| definition.validate(text).is_ok());
         value.as_deref().or(definition.default).map(|text| text.trim().to_owned())
     }
 
     pub(super) fn long(&self, name: &'static str) -> i64 {
-        let text = self.text(name).expect("numbers that are read here have a default");
-        parse_long(&text).expect("validated as a number, and so are defaults")
+        let text = self.text(name).expect("every numeric setting read here has a default");
+        parse_long(&text).expect("values and defaults are validated as numbers")
     }
 
     pub(super) fn int(&self, name: &'static str) -> i32 {
         i32::try_from(self.long(name)).expect("validated as an INT")
     }
 
-    /// Kafka keeps some 16-bit numbers as INT: those saturate.
+    /// Reads a setting as an `i16`. Kafka declares some 16-bit settings as INT, so a value out of range becomes
+    /// `i16::MAX`.
     pub(super) fn short(&self, name: &'static str) -> i16 {
         i16::try_from(self.long(name)).unwrap_or(i16::MAX)
     }
@@ -457,6 +504,7 @@ impl<'a> Reader<'a> {
         parse_boolean(&text).expect("validated as a BOOLEAN")
     }
 
+    /// Reads a limit. Returns `None` (unlimited) for a negative value or `i64::MAX`.
     pub(super) fn limit(&self, name: &'static str) -> Option<i64> {
         Some(self.long(name)).filter(|n| (0..i64::MAX).contains(n))
     }
@@ -466,13 +514,13 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The settings that have an effect for one listener.
+/// The names of the connection limits that can also be set per listener, with the prefix `listener.name.NAME.`.
 pub const LISTENER_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
-/// The limits that are given for single listeners (KIP-402, KIP-612).
+/// Collects the per-listener connection limits, keyed by upper-case listener name (KIP-402, KIP-612).
 fn listener_limits(layers: &Layers<'_>) -> SortedMap<String, ListenerLimits> {
     let mut limits: SortedMap<String, ListenerLimits> = SortedMap::new();
-    // The strongest last.
+    // In order of increasing precedence, so that later layers overwrite earlier ones.
     for map in [layers.fixed, layers.dynamic_default, layers.dynamic] {
         for (name, text) in map {
             let Some((listener, setting)) = listener_setting(name) else { continue };
@@ -494,7 +542,8 @@ fn listener_limits(layers: &Layers<'_>) -> SortedMap<String, ListenerLimits> {
     limits
 }
 
-/// `address:count` pairs; the last colon divides, so that IPv6 addresses need no brackets.
+/// Parses the `address:count` pairs of `max.connections.per.ip.overrides`. The last colon is the separator, so
+/// IPv6 addresses need no brackets.
 fn per_ip_overrides(text: &str) -> Result<SortedMap<IpAddr, i32>, InvalidValue> {
     let pair = |word: &str| {
         let (address, count) = word.rsplit_once(':')?;

@@ -1,10 +1,10 @@
-//! The clients that a metrics subscription is for (KIP-714), as in
+//! Validation of the `match` setting, which selects the clients of a metrics subscription (KIP-714). Example:
 //! `client_id=rider-.*,client_software_name=librdkafka`.
 
 use super::list;
 use crate::pattern::{Pattern, PatternLimits};
 
-/// The parameters of a client that a pattern can be for, as in KIP-714.
+/// The client attributes that a `match` pattern can test (KIP-714).
 const PARAMETERS: [&str; 6] = [
     "client_id",
     "client_instance_id",
@@ -14,10 +14,11 @@ const PARAMETERS: [&str; 6] = [
     "client_source_port",
 ];
 
-/// The controller compiles each pattern while it holds its lock. Only the last one of a parameter counts, so few are of use.
+/// The maximum number of patterns in `match`. The limit is low because the controller compiles each pattern
+/// while it holds its lock, and only the last pattern for each parameter has an effect.
 const PATTERNS_MAX: usize = 24;
 
-/// Checks the value of `match`.
+/// Validates the complete value of a client metrics subscription's `match` setting.
 pub(super) fn check_all(text: &str) -> Result<(), String> {
     if list(text).count() > PATTERNS_MAX {
         return Err(format!("match can have at most {PATTERNS_MAX} patterns"));
@@ -25,7 +26,8 @@ pub(super) fn check_all(text: &str) -> Result<(), String> {
     list(text).try_for_each(check)
 }
 
-/// Checks one word of `match`: a parameter that clients have, and a pattern for its value.
+/// Validates one `PARAMETER=PATTERN` entry of `match`: the parameter must be known, and the pattern must
+/// compile.
 fn check(word: &str) -> Result<(), String> {
     let illegal = |why: &str| Err(format!("match cannot have '{word}': {why}"));
     let parts = word.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));

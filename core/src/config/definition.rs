@@ -1,55 +1,57 @@
-//! The description of a setting: its name, type, default and limits, and whether it has an effect here.
+//! The definition of a setting: its name, type, default, valid values, and whether this broker implements it.
 //!
-//! The definitions themselves are in `tables/`. Nothing here knows a particular setting.
+//! The definitions themselves are in `tables/`. This module contains only their types and the macro that
+//! declares them.
 
 use std::fmt;
 
-/// One setting that a Kafka user may write down.
+/// The static description of one setting of a broker, topic, group or client metrics subscription.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Definition {
-    /// Its name, as in Kafka's documentation.
+    /// The name of the setting, as in Kafka's documentation.
     pub name: &'static str,
-    /// The type of its value.
+    /// The type of the setting's value.
     pub kind: Kind,
-    /// The value if nobody sets one; `None` is Kafka's `null`.
+    /// The default value; `None` is Kafka's `null`.
     pub default: Option<&'static str>,
-    /// Which values of the type are allowed.
+    /// The values that are allowed within the setting's type.
     pub valid: Valid,
-    /// How much a user should care.
+    /// The importance that Kafka's documentation assigns to the setting.
     pub importance: Importance,
-    /// Whether a running broker takes a new value.
+    /// Whether the setting can be changed at runtime, and at which scope.
     pub update: Update,
-    /// What this broker does with it.
+    /// Whether this broker implements the setting, ignores it, or rejects non-default values.
     pub class: Class,
-    /// What it does here, in which unit, and when to change it, in one or two sentences.
+    /// The description for the manual, in one or two sentences: the setting's effect in this broker, its unit,
+    /// and when to change it.
     pub doc: &'static str,
 }
 
-/// The types of Kafka's settings.
+/// The type of a setting's value, as in Kafka's `ConfigDef.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `true` or `false`.
     Boolean,
-    /// Text.
+    /// A string.
     String,
-    /// 32 bits.
+    /// A signed 32-bit integer.
     Int,
-    /// 16 bits.
+    /// A signed 16-bit integer.
     Short,
-    /// 64 bits.
+    /// A signed 64-bit integer.
     Long,
     /// A floating-point number.
     Double,
-    /// Words separated by commas.
+    /// A comma-separated list of strings.
     List,
     /// The name of a Java class.
     Class,
-    /// Text that is never shown.
+    /// A secret string, which is never displayed.
     Password,
 }
 
 impl Kind {
-    /// The number of the type in a DescribeConfigs answer (KIP-569).
+    /// Returns the code of this type in a DescribeConfigs response (KIP-569).
     pub const fn wire(self) -> i8 {
         match self {
             Self::Boolean => 1,
@@ -81,70 +83,73 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Which values of a setting's type are allowed.
+/// The constraint on a setting's value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Valid {
-    /// Every one.
+    /// Any value of the setting's type.
     Any,
-    /// Numbers from this one on.
+    /// An integer that is at least the given minimum.
     AtLeast(i64),
-    /// Numbers from the first to the second, both allowed.
+    /// An integer between the given minimum and maximum, both inclusive.
     Between(i64, i64),
-    /// Floating-point numbers from 0 to this one.
+    /// A floating-point number from 0 to the given maximum, inclusive.
     Fraction(f64),
-    /// These words; for a list, each of its words.
+    /// One of the given strings. For a list setting, each item must be one of them.
     OneOf(&'static [&'static str]),
-    /// These words in any case.
+    /// One of the given strings, compared case-insensitively.
     OneOfIgnoringCase(&'static [&'static str]),
-    /// Text of at least one character.
+    /// A non-empty string.
     NonEmpty,
-    /// gzip's levels, or −1 for its own default.
+    /// A gzip compression level from 1 to 9, or −1 for gzip's default.
     GzipLevel,
-    /// `*`, or `partition:broker` pairs.
+    /// `*` for all replicas, or a list of `partition:broker` pairs.
     ThrottledReplicas,
-    /// `earliest`, `latest` or `by_duration:` and an ISO 8601 duration (KIP-1106).
+    /// `earliest`, `latest`, or `by_duration:` followed by an ISO 8601 duration (KIP-1106).
     OffsetReset,
-    /// `PARAMETER=PATTERN` words that pick clients (KIP-714).
+    /// A list of `PARAMETER=PATTERN` entries that select the clients of a metrics subscription (KIP-714).
     ClientMatch,
-    /// The size of a segment. Its minimum is a setting, `highwater.segment.bytes.min`, so it is checked with the other settings.
+    /// A segment size in bytes. The minimum is itself a setting, `highwater.segment.bytes.min`, so it is
+    /// checked together with the other settings.
     SegmentBytes,
 }
 
-/// How much a user should care about a setting, in Kafka's opinion.
+/// The importance of a setting to users, as rated by Kafka's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Importance {
-    /// Rarely needed.
+    /// Users rarely need the setting.
     Low,
-    /// Worth knowing.
+    /// The setting matters to some users.
     Medium,
-    /// Look at it first.
+    /// Users should review the setting first.
     High,
 }
 
-/// Whether a running broker takes a new value (KIP-226).
+/// Whether a setting can be changed while the broker runs, and at which scope (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// Only at start.
+    /// The setting is read only at startup.
     ReadOnly,
-    /// For one broker at a time.
+    /// The setting can be changed at runtime for an individual broker.
     PerBroker,
-    /// For one broker, or for all at once.
+    /// The setting can be changed at runtime for an individual broker or as a cluster-wide default.
     ClusterWide,
 }
 
-/// What this broker does with a setting.
+/// The degree to which this broker supports a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// It has an effect, the one that its description tells.
+    /// The setting has the effect that its description states.
     Implemented,
-    /// It has an effect in Kafka. Here it is kept and shown, and changes nothing yet.
+    /// The setting has an effect in Kafka. This broker stores and reports the value, but does not act on it
+    /// yet.
     Accepted,
-    /// Any value but the default is an error, because it would be unsafe to go on without its effect.
+    /// The setting is unsupported, and ignoring it would be unsafe, so any value other than the default is an
+    /// error.
     Refused,
 }
 
 impl Class {
-    /// The word for it in `config explain`.
+    /// Returns the label of this support level in the output of `config explain`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Implemented => "implemented",
@@ -155,13 +160,14 @@ impl Class {
 }
 
 impl Definition {
-    /// Whether its value is never shown.
+    /// Returns whether the setting's value is a secret that must never be displayed.
     pub const fn is_sensitive(&self) -> bool {
         matches!(self.kind, Kind::Password)
     }
 }
 
-/// Declares a table of [`Definition`]s: name, kind, default, valid, importance, update, class, doc.
+/// Declares a table of [`SettingDefinition`]s. Each row lists the name, type, default, valid values,
+/// importance, update mode, support level and description.
 macro_rules! definitions {
     ($(#[$meta:meta])* $table:ident: $(
         $name:literal, $kind:ident, $default:expr, $valid:expr, $importance:ident, $update:ident, $class:ident,

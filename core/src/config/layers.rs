@@ -1,4 +1,6 @@
-//! The value that applies, and who set it: the topic, group or subscription, the running broker, its file, or nobody.
+//! Resolves the effective value of a setting and its source. In order of precedence, the sources are: an
+//! override on the topic, group or subscription, the dynamic broker configuration, the static broker
+//! configuration, and the default.
 
 use super::definition::Definition;
 use super::synonyms::{Convert, broker_synonyms, group_synonym, topic_synonyms};
@@ -6,64 +8,66 @@ use super::{BROKER, SynonymOf};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Settings by name, as text.
+/// A map from setting names to their unparsed values.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// Where a value comes from, with its number in DescribeConfigs answers.
+/// The source of a setting's value. The discriminant is the source's code in DescribeConfigs responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum ConfigSource {
-    /// Set for this topic.
+    /// An override on the topic.
     Topic = 1,
-    /// Set for this broker while it ran.
+    /// The dynamic configuration of this broker.
     DynamicBroker = 2,
-    /// Set for all brokers while they ran.
+    /// The dynamic cluster-wide default for all brokers.
     DynamicDefaultBroker = 3,
-    /// Set at start, by file, environment or command line.
+    /// The static configuration, read at startup from a file, the environment or the command line.
     StaticBroker = 4,
-    /// Not set.
+    /// The built-in default; the setting is not configured anywhere.
     Default = 5,
-    /// The level of a logger.
+    /// The log level of a broker logger.
     BrokerLogger = 6,
-    /// Set for this subscription of clients' metrics.
+    /// An override on the client metrics subscription.
     ClientMetrics = 7,
-    /// Set for this group.
+    /// An override on the group.
     Group = 8,
 }
 
-/// A value and where it comes from.
+/// The effective value of a setting, together with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value<'a> {
-    /// The value; `None` is Kafka's `null`.
+    /// The unparsed value; `None` is Kafka's `null`.
     pub text: Option<Cow<'a, str>>,
-    /// Who set it.
+    /// The configuration layer that supplied the value.
     pub source: ConfigSource,
 }
 
-/// A setting that would be asked in turn for a value, the effective one first.
+/// One candidate for a setting's value, as listed among the synonyms in a DescribeConfigs response. In such a
+/// list the effective value comes first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
-    /// Its name.
+    /// The name of the setting that supplies this candidate value.
     pub name: &'static str,
-    /// What it is set to, in its own unit.
+    /// The value in the unit of the named setting, without conversion.
     pub value: String,
-    /// Who set it.
+    /// The configuration layer that supplied the value.
     pub source: ConfigSource,
 }
 
-/// The settings of one broker, by who made them.
+/// The three layers of one broker's configuration, from which effective values are resolved. The fields are in
+/// order of decreasing precedence.
 #[derive(Clone, Copy, Debug)]
 pub struct Layers<'a> {
-    /// Set for this broker while it ran.
+    /// The dynamic configuration of this broker.
     pub dynamic: &'a ConfigMap,
-    /// Set for all brokers while they ran.
+    /// The dynamic cluster-wide defaults for all brokers.
     pub dynamic_default: &'a ConfigMap,
-    /// Set at start, by file, environment or command line.
+    /// The static configuration, read at startup from a file, the environment or the command line.
     pub fixed: &'a ConfigMap,
 }
 
 impl<'a> Layers<'a> {
-    /// The value of a broker setting.
+    /// Returns the effective value of a broker setting.
     pub fn broker(&self, definition: &Definition) -> Value<'a> {
         let family = broker_synonyms(definition.name);
         let found = if family.is_empty() {
@@ -74,14 +78,14 @@ impl<'a> Layers<'a> {
         found.unwrap_or_else(|| default(definition))
     }
 
-    /// The value of a topic setting for a topic with these overrides.
+    /// Returns the effective value of a topic setting for a topic with the given overrides.
     pub fn topic(&self, overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
         own(overrides, definition, ConfigSource::Topic)
             .or_else(|| self.find_in(topic_synonyms(definition.name)))
             .unwrap_or_else(|| default(definition))
     }
 
-    /// The value of a group setting for a group with these overrides.
+    /// Returns the effective value of a group setting for a group with the given overrides.
     pub fn group(&self, overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
         let of_broker = || self.find(group_synonym(definition.name)?);
         own(overrides, definition, ConfigSource::Group)
@@ -89,14 +93,15 @@ impl<'a> Layers<'a> {
             .unwrap_or_else(|| default(definition))
     }
 
-    /// All that say something about a broker setting, strongest first.
+    /// Returns all configured and default values that could apply to a broker setting, highest precedence
+    /// first.
     pub fn broker_synonyms(&self, definition: &'static Definition) -> Vec<Synonym> {
         let alone = [SynonymOf { name: definition.name, convert: Convert::Same }];
         let family = from(broker_synonyms(definition.name), definition.name);
         self.all(if family.is_empty() { &alone } else { &family })
     }
 
-    /// All that say something about a topic setting, strongest first.
+    /// Returns all configured and default values that could apply to a topic setting, highest precedence first.
     pub(crate) fn topic_synonyms(
         &self,
         overrides: &ConfigMap,
@@ -106,7 +111,7 @@ impl<'a> Layers<'a> {
         own.into_iter().chain(self.all(topic_synonyms(definition.name))).collect()
     }
 
-    /// All that say something about a group setting, strongest first.
+    /// Returns all configured and default values that could apply to a group setting, highest precedence first.
     pub(crate) fn group_synonyms(
         &self,
         overrides: &ConfigMap,
@@ -114,7 +119,7 @@ impl<'a> Layers<'a> {
     ) -> Vec<Synonym> {
         let own = own_synonym(overrides, definition, ConfigSource::Group);
         let broker = group_synonym(definition.name).map(|name| SynonymOf { name, convert: Convert::Same });
-        // A setting that no broker setting stands behind has its own default.
+        // A group setting without a broker synonym lists its own default.
         let alone = definition.default.filter(|_| broker.is_none()).map(|value| Synonym {
             name: definition.name,
             value: value.to_owned(),
@@ -162,12 +167,14 @@ impl<'a> Layers<'a> {
     }
 }
 
-/// The value of a setting of a subscription with these overrides. No broker setting stands behind one.
+/// Returns the effective value of a setting of a client metrics subscription: the override, or else the
+/// default. These settings have no broker synonyms.
 pub(crate) fn client_metrics<'a>(overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
     own(overrides, definition, ConfigSource::ClientMetrics).unwrap_or_else(|| default(definition))
 }
 
-/// What was set for a subscription; of defaults Kafka says nothing here.
+/// Returns the synonyms of a client metrics setting: only the subscription's override, if any. As in Kafka, the
+/// default is not listed.
 pub(crate) fn client_metrics_synonyms(
     overrides: &ConfigMap,
     definition: &'static Definition,
@@ -175,8 +182,9 @@ pub(crate) fn client_metrics_synonyms(
     own_synonym(overrides, definition, ConfigSource::ClientMetrics).into_iter().collect()
 }
 
-/// The family's members seen from `name`: each counts only if it is in `name`'s own unit. `log.retention.hours`
-/// asks itself alone, `log.retention.ms` asks all three.
+/// Returns the members of a synonym family that can supply the value of `name`. The family's first member
+/// (`log.retention.ms`) falls back to all the others; any other member (`log.retention.hours`) uses only its
+/// own value.
 fn from(family: &'static [SynonymOf], name: &str) -> Vec<SynonymOf> {
     match family.first() {
         Some(first) if first.name == name => family.to_vec(),
@@ -223,7 +231,7 @@ mod tests {
         let own = map(&[("retention.ms", "10")]);
         let value = |overrides, name| {
             let value = layers.topic(overrides, TOPIC.definition(name).expect("a topic setting"));
-            (value.text.expect("it has a value").into_owned(), value.source)
+            (value.text.expect("the setting has a value").into_owned(), value.source)
         };
         assert_eq!(value(&own, "retention.ms"), ("10".to_owned(), ConfigSource::Topic));
         assert_eq!(value(&nothing, "retention.ms"), ("30".to_owned(), ConfigSource::DynamicDefaultBroker));

@@ -1,13 +1,16 @@
-//! The settings of brokers, topics, groups and client metrics: which there are, what is set, and which value applies.
+//! The settings of brokers, topics, groups and client metrics: their definitions, their configured values, and
+//! the resolution of the effective value.
 //!
-//! The module has three layers, and each can be used without the next:
+//! The module has three levels, and each can be used without the next:
 //!
-//! - *Definitions* are data: the name, type, default, limits and description of every setting, in `tables/`.
-//! - [`Layers`] finds the value that applies, from a topic's own setting down to the default, and says who set it.
-//! - [`TopicConfig`] and [`BrokerConfig`] hold these values in the types that the rest of the code works with.
+//! - *Definitions* are data: the name, type, default, valid values and description of every setting, in
+//!   `tables/`.
+//! - [`ConfigLayers`] resolves the effective value, from a topic's override down to the default, and reports
+//!   the source of that value.
+//! - [`TopicConfig`] and [`BrokerConfig`] expose the effective values as typed fields to the rest of the code.
 //!
-//! It reads no files and no environment variables: the `node` crate does. `docs/configuration.md` is generated from
-//! the definitions.
+//! The module reads no files and no environment variables: the `node` crate does. `docs/configuration.md` is
+//! generated from the definitions.
 
 pub(crate) mod agreed;
 mod assigned;

@@ -1,18 +1,20 @@
-//! Kafka's `.properties` format, which is Java's: one setting a line, escapes, continuation lines.
+//! A parser for Java's `.properties` format, which Kafka's configuration files use: one setting per line, with
+//! escapes and continuation lines.
 
-/// A line that cannot be read.
+/// The error for an entry of a `.properties` file that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyntaxError {
-    /// From 1.
+    /// The 1-based number of the line on which the invalid entry starts.
     pub line: usize,
-    /// What is wrong with it.
+    /// The description of the syntax error.
     pub message: &'static str,
 }
 
-/// Reads all entries in their order, with their line numbers; a later one of the same name is meant to win.
+/// Parses all entries in file order as `(line number, name, value)`. Duplicates are included; the caller should
+/// let the last entry of a name take precedence.
 pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, SyntaxError> {
     let mut entries = Vec::new();
-    // An entry as it was continued from line to line, and the line where it began.
+    // The current entry, joined across continuation lines, and the line on which it started.
     let (mut entry, mut began) = (String::new(), 0);
     let mut end = |entry: &mut String, line: usize| -> Result<(), SyntaxError> {
         let (name, value) = split(entry);
@@ -24,7 +26,7 @@ pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, SyntaxError> {
     for (line, number) in lines(text).zip(1..) {
         let line = line.trim_start_matches(BLANK);
         if entry.is_empty() {
-            // Only where an entry may begin, a line may be a comment.
+            // A line can be a comment only at the start of an entry, not after a continuation.
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
@@ -43,7 +45,7 @@ pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, SyntaxError> {
     Ok(entries)
 }
 
-/// Lines end with a line feed, a carriage return, or both.
+/// Splits `text` into lines, which end with a line feed, a carriage return, or both.
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
@@ -57,12 +59,14 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
 
 const BLANK: [char; 3] = [' ', '\t', '\x0c'];
 
-/// An odd number of backslashes at the end.
+/// Returns whether the entry continues on the next line, that is, whether `line` ends with an odd number of
+/// backslashes.
 fn continues(line: &str) -> bool {
     line.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1
 }
 
-/// The name ends at the first unescaped `=`, `:` or blank; blanks around the separator belong to neither.
+/// Splits an entry into name and value at the first unescaped `=`, `:` or whitespace. Whitespace around the
+/// separator is dropped.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
@@ -79,7 +83,8 @@ fn split(line: &str) -> (&str, &str) {
 fn unescape(text: &str) -> Result<String, &'static str> {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars();
-    // UTF-16 halves, as Java writes characters beyond the first plane
+    // Pending UTF-16 code units: Java escapes a character outside the Basic Multilingual Plane as a surrogate
+    // pair.
     let mut units: Vec<u16> = Vec::new();
     while let Some(c) = chars.next() {
         let escape = if c == '\\' { chars.next() } else { None };

@@ -1,42 +1,43 @@
-//! The settings of one kind of resource, found by name.
+//! The set of setting definitions for each resource type (topic, group, client metrics, broker), with lookup by
+//! name.
 
 use super::{definition::Definition, suggest, tables};
 use crate::security::is_for_listeners;
 use crate::security::sasl::Mechanism;
 use std::fmt;
 
-/// The settings of topics.
+/// The definitions of all topic settings.
 pub const TOPIC: Schema = Schema { kind: "topic", tables: tables::TOPIC };
 
-/// The settings of groups.
+/// The definitions of all group settings.
 pub const GROUP: Schema = Schema { kind: "group", tables: tables::GROUP };
 
-/// The settings of subscriptions of clients' metrics.
+/// The definitions of all settings of client metrics subscriptions.
 pub const CLIENT_METRICS: Schema = Schema { kind: "client metrics", tables: tables::CLIENT_METRICS };
 
-/// The settings of brokers.
+/// The definitions of all broker settings.
 pub const BROKER: Schema = Schema { kind: "broker", tables: tables::BROKER };
 
-/// The settings of one kind of resource.
+/// The definitions of all settings of one resource type, such as topics or brokers.
 #[derive(Clone, Copy, Debug)]
 pub struct Schema {
     kind: &'static str,
     tables: &'static [&'static [Definition]],
 }
 
-/// A name that is no setting of its kind of resource.
+/// The error for a setting name that is not defined for the resource type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownName {
-    /// The kind of resource, in lower case.
+    /// The resource type in lower case, such as `topic` or `broker`.
     pub kind: &'static str,
-    /// The unknown name.
+    /// The unknown setting name.
     pub name: String,
-    /// The known name that was probably meant.
+    /// The most similar defined name, if one is close enough to suggest.
     pub suggestion: Option<&'static str>,
 }
 
 impl fmt::Display for UnknownName {
-    /// Names the unknown setting, and behind it the one that was probably meant.
+    /// Writes the unknown setting's name, followed by the suggested name if there is one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Unknown {} config name: {}", self.kind, self.name)?;
         match self.suggestion {
@@ -49,13 +50,13 @@ impl fmt::Display for UnknownName {
 impl std::error::Error for UnknownName {}
 
 impl Schema {
-    /// Every definition, each area in alphabetical order.
+    /// Returns all definitions, table by table, and in alphabetical order within each table.
     pub fn definitions(&self) -> impl Iterator<Item = &'static Definition> + use<> {
         self.tables.iter().flat_map(|table| table.iter())
     }
 
-    /// The setting of this name. A broker's setting may be given for one listener:
-    /// `listener.name.external.ssl.keystore.location` is the setting `ssl.keystore.location` (KIP-103).
+    /// Returns the definition of the setting `name`. A listener prefix is ignored:
+    /// `listener.name.external.ssl.keystore.location` resolves to `ssl.keystore.location` (KIP-103).
     pub fn definition(&self, name: &str) -> Option<&'static Definition> {
         self.tables
             .iter()
@@ -63,7 +64,7 @@ impl Schema {
             .or_else(|| self.definition(without_mechanism(listener_setting(name)?.1)))
     }
 
-    /// The setting of this name, or an error with the name that was probably meant.
+    /// Returns the definition of the setting `name`, or an error that suggests a similar name.
     pub fn lookup(&self, name: &str) -> Result<&'static Definition, UnknownName> {
         self.definition(name).ok_or_else(|| UnknownName {
             kind: self.kind,
@@ -73,7 +74,8 @@ impl Schema {
     }
 }
 
-/// The setting in `MECHANISM.SETTING`, which may follow the name of a listener.
+/// Strips the SASL mechanism from `MECHANISM.SETTING`, a form that may follow a listener prefix. Returns any
+/// other name unchanged.
 fn without_mechanism(name: &str) -> &str {
     let split = name
         .split_once('.')
@@ -81,7 +83,8 @@ fn without_mechanism(name: &str) -> &str {
     split.map_or(name, |(_, setting)| setting)
 }
 
-/// The listener and the setting in `listener.name.LISTENER.SETTING`.
+/// Splits `listener.name.LISTENER.SETTING` into the listener and the setting. Returns `None` for a name of any
+/// other form.
 pub(super) fn listener_setting(name: &str) -> Option<(&str, &str)> {
     let (listener, setting) = name.strip_prefix("listener.name.")?.split_once('.')?;
     (!listener.is_empty() && !setting.starts_with("listener.name.")).then_some((listener, setting))
@@ -103,7 +106,8 @@ mod tests {
             names.dedup();
             assert_eq!(names.len(), count);
         }
-        // Apache Kafka 4.3's 33, 17, 3 and 360, what dead letters, warm-ups and late uploads brought with 4.4, ours, and Aiven's.
+        // The terms: Apache Kafka 4.3's 33, 17, 3 and 360 settings; Kafka 4.4's additions for dead letters,
+        // warm-up replicas and delayed uploads; Highwater's own; and Aiven's.
         assert_eq!(TOPIC.definitions().count(), 33 + 1 + 2 + 1);
         assert_eq!(GROUP.definitions().count(), 17 + 2 + 3 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
@@ -129,12 +133,12 @@ mod tests {
 
     #[test]
     fn unknown_names_come_back_with_what_was_meant() {
-        let error = TOPIC.lookup("retention.mss").expect_err("it is misspelt");
+        let error = TOPIC.lookup("retention.mss").expect_err("the name is misspelt");
         assert_eq!(
             error.to_string(),
             "Unknown topic config name: retention.mss (did you mean retention.ms?)"
         );
-        let error = TOPIC.lookup("no.such.setting").expect_err("there is none");
+        let error = TOPIC.lookup("no.such.setting").expect_err("the setting does not exist");
         assert_eq!(error.to_string(), "Unknown topic config name: no.such.setting");
     }
 }

@@ -1,5 +1,5 @@
-//! The settings of a share group, and those of a broker that concern all of them, in the types that the rest of the code
-//! works with.
+//! Typed settings of share groups: the effective settings of one group, and the broker-wide limits for all
+//! groups.
 
 use super::GROUP;
 use super::broker::Reader;
@@ -11,65 +11,76 @@ use std::time::Duration;
 /// The effective settings of a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupConfig {
-    /// `share.heartbeat.interval.ms`
+    /// `share.heartbeat.interval.ms`: the interval at which members send heartbeats.
     pub heartbeat_interval_ms: i32,
-    /// `share.session.timeout.ms`
+    /// `share.session.timeout.ms`: the time without a heartbeat after which the coordinator removes a member.
     pub session_timeout: Duration,
-    /// `share.auto.offset.reset`
+    /// `share.auto.offset.reset`: where the group starts to read a partition for which it has no state.
     pub begins_at: ShareBegin,
-    /// `share.isolation.level`: whether it sees no records of transactions that are open or aborted
+    /// Whether `share.isolation.level` is `read_committed`, so that the group receives no records of open or
+    /// aborted transactions.
     pub is_committed_only: bool,
-    /// `share.record.lock.duration.ms`
+    /// `share.record.lock.duration.ms`: how long a member holds the acquisition lock on a record.
     pub lock_duration: Duration,
-    /// `share.delivery.count.limit`
+    /// `share.delivery.count.limit`: the maximum number of delivery attempts for a record.
     pub deliveries_max: u16,
-    /// `share.partition.max.record.locks`
+    /// `share.partition.max.record.locks`: the maximum number of records of one partition that the group's
+    /// members can have acquired at one time.
     pub locks_max: usize,
-    /// `share.renew.acknowledge.enable`
+    /// `share.renew.acknowledge.enable`: whether a member may renew the acquisition lock on a record.
     pub may_renew: bool,
-    /// `highwater.retry.delay.ms`, `highwater.retry.delay.factor` and `highwater.retry.delay.max.ms`
+    /// The backoff between deliveries of a failed record: `highwater.retry.delay.ms`,
+    /// `highwater.retry.delay.factor` and `highwater.retry.delay.max.ms`.
     pub retries: Retries,
-    /// `errors.deadletterqueue.topic.name`; `None` if the group has no dead letters
+    /// `errors.deadletterqueue.topic.name`: the group's dead-letter topic; `None` if the group has no
+    /// dead-letter queue.
     pub dead_letter_topic: Option<String>,
-    /// `errors.deadletterqueue.copy.record.enable`
+    /// `errors.deadletterqueue.copy.record.enable`: whether a dead letter contains a copy of the original
+    /// record instead of only a reference to it.
     pub copies_record: bool,
-    /// `highwater.deadletterqueue.rate.max`
+    /// `highwater.deadletterqueue.rate.max`: the number of dead letters per minute and partition at which the
+    /// group pauses that partition; 0 means never.
     pub deaths_max: usize,
-    /// How long a member waits until it is stored what became of its records: the broker's word, not the group's
+    /// How long a member waits for its acknowledgements to be persisted. The value comes from the broker
+    /// setting `share.coordinator.write.timeout.ms`; groups cannot override it.
     pub write_timeout: Duration,
 }
 
-/// Where a share group begins to read a partition.
+/// The position at which a share group starts to read a partition (`share.auto.offset.reset`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShareBegin {
-    /// With the first record that there is.
+    /// Start at the oldest record in the log.
     Earliest,
-    /// With the next one.
+    /// Start at the end of the log, with the next record produced.
     Latest,
-    /// With the first of this last while (KIP-1106).
+    /// Start at the first record that is no older than the given duration (KIP-1106).
     Ago(Duration),
 }
 
-/// What a broker allows share groups, and how it keeps their state.
+/// The broker-wide limits of share groups, and the settings of the `__share_group_state` topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareLimits {
-    /// `group.share.max.size`
+    /// `group.share.max.size`: the maximum number of members in a share group.
     pub members_max: i32,
-    /// `group.share.max.share.sessions`
+    /// `group.share.max.share.sessions`: the maximum number of share sessions on one broker.
     pub sessions_max: i32,
-    /// `group.share.max.session.timeout.ms`
+    /// `group.share.max.session.timeout.ms`: the longest session timeout that a share group may configure.
     pub session_timeout_ms_max: i32,
-    /// `share.coordinator.state.topic.num.partitions`
+    /// `share.coordinator.state.topic.num.partitions`: the number of partitions of `__share_group_state`.
     pub topic_partitions: i32,
-    /// `share.coordinator.state.topic.replication.factor`, at most as many as there are brokers
+    /// `share.coordinator.state.topic.replication.factor`: the replication factor of `__share_group_state`.
+    /// Topic creation caps it at the number of brokers.
     pub topic_replication_factor: i16,
-    /// `share.coordinator.state.topic.min.isr`, at most as many as there are replicas
+    /// `share.coordinator.state.topic.min.isr`: the minimum ISR size of `__share_group_state`. The effective
+    /// minimum is capped at the number of replicas.
     pub topic_insync_replicas_min: i16,
-    /// `share.coordinator.state.topic.segment.bytes`
+    /// `share.coordinator.state.topic.segment.bytes`: the segment size of `__share_group_state`.
     pub topic_segment_bytes: i32,
-    /// `share.coordinator.write.timeout.ms`
+    /// `share.coordinator.write.timeout.ms`: how long a member waits for a write of share state to be
+    /// replicated.
     pub write_timeout_ms: i32,
-    /// `errors.deadletterqueue.auto.create.topics.enable`
+    /// `errors.deadletterqueue.auto.create.topics.enable`: whether the broker creates a share group's
+    /// dead-letter topic when it is needed.
     pub creates_dead_letter_topics: bool,
 }
 
@@ -90,7 +101,7 @@ impl ShareLimits {
 }
 
 impl Default for ShareGroupConfig {
-    /// A group for which nothing is set, on a broker for which nothing is.
+    /// Returns the configuration of a group without overrides, on a broker with default settings.
     fn default() -> Self {
         let empty = ConfigMap::new();
         Self::resolve(&Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty }, &empty)
@@ -98,16 +109,17 @@ impl Default for ShareGroupConfig {
 }
 
 impl ShareGroupConfig {
-    /// The effective settings of a group with these overrides. A value that is bad nevertheless counts as not set.
+    /// Resolves the effective settings of a share group with the given overrides. An invalid value falls back
+    /// to the default.
     pub fn resolve(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
         let text = |name: &str| {
-            let definition = GROUP.definition(name).expect("typed views name settings of the table");
+            let definition = GROUP.definition(name).expect("typed configs read only defined settings");
             let value = layers.group(overrides, definition).text;
             let value = value.filter(|text| definition.validate(text).is_ok());
             value.as_deref().or(definition.default).unwrap_or_default().trim().to_owned()
         };
         let number =
-            |name: &str| parse_long(&text(name)).expect("validated as a number, and so are defaults");
+            |name: &str| parse_long(&text(name)).expect("values and defaults are validated as numbers");
         let millis = |name: &str| Duration::from_millis(u64::try_from(number(name)).unwrap_or(0));
         Self {
             heartbeat_interval_ms: i32::try_from(number("share.heartbeat.interval.ms")).unwrap_or(i32::MAX),
@@ -135,7 +147,8 @@ impl ShareGroupConfig {
     }
 }
 
-/// A factor in hundredths; a pause never shrinks.
+/// Parses the growth factor of the retry delay and returns it in percent. The factor is clamped to the range
+/// from 1 to 1000, so the delay never shrinks.
 fn percent(text: &str) -> u32 {
     let factor = text.parse::<f64>().unwrap_or(1.0).clamp(1.0, 1000.0);
     (factor * 100.0).round() as u32
@@ -151,7 +164,7 @@ impl ShareBegin {
     }
 }
 
-/// An ISO 8601 duration of days, hours, minutes and seconds, as `P1DT2H30M0.5S`.
+/// Parses an ISO 8601 duration of days, hours, minutes and seconds, such as `P1DT2H30M0.5S`.
 fn parse_duration(text: &str) -> Option<Duration> {
     let mut seconds = 0.0;
     let mut number = String::new();

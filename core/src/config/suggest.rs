@@ -1,11 +1,13 @@
-//! "Did you mean": the known name that is nearest to a misspelt one.
+//! "Did you mean" suggestions: finds the known name that is closest to a misspelt name.
 
-/// The candidate with the smallest edit distance to `name`, if it is near enough to be meant.
+/// Returns the candidate with the smallest edit distance to `name`, or `None` if no candidate is close enough
+/// to suggest.
 pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let is_end_of = |candidate: &str| {
         name.contains('.') && candidate.strip_suffix(name).is_some_and(|prefix| prefix.ends_with('.'))
     };
-    // A third of the letters wrong is another word. Long names are cut, the cost is quadratic.
+    // A name that differs in more than a third of its characters is no typo. Long names are truncated, because
+    // the cost is quadratic.
     let name: Vec<char> = name.chars().take(NAME_CHARS_MAX).map(normal).collect();
     let limit = (name.len() / 3).clamp(1, 6);
     candidates
@@ -20,10 +22,12 @@ pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
 
 const NAME_CHARS_MAX: usize = 80;
 
-/// How far off a name is that lacks only its first words, as `retention.ms` for `log.retention.ms`. A typo is nearer.
+/// The edit distance assigned to a name that lacks only a prefix, such as `retention.ms` for
+/// `log.retention.ms`. A single typo ranks as closer.
 const MISSING_PREFIX: usize = 2;
 
-/// People write `_` and `-` for `.`, and capitals; neither counts as a difference.
+/// Normalizes a character for comparison. Users write `_` or `-` for `.`, and upper case for lower case;
+/// neither counts as a difference.
 fn normal(c: char) -> char {
     match c {
         '_' | '-' => '.',
@@ -31,7 +35,8 @@ fn normal(c: char) -> char {
     }
 }
 
-/// Edit distance, in which two swapped neighbours are one edit; or something above `limit` if it is above.
+/// Returns the edit distance between `name` and `candidate`, counting a transposition of adjacent characters as
+/// one edit. If the distance exceeds `limit`, the result is only guaranteed to exceed `limit` too.
 fn distance(name: &[char], candidate: &str, limit: usize) -> usize {
     if candidate.chars().count().abs_diff(name.len()) > limit {
         return limit + 1;

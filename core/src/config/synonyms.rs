@@ -1,27 +1,29 @@
-//! Broker settings that stand in for others which are not set, with their units.
+//! Synonyms: the broker settings that supply the value of an unset topic, group or broker setting, with the
+//! unit conversion for each.
 
-/// A broker setting that stands in for another setting where that one is not set.
+/// A broker setting that supplies the value of another setting when that other setting is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SynonymOf {
     /// The name of the broker setting.
     pub name: &'static str,
-    /// How its value becomes one of the setting it stands in for.
+    /// The conversion from the synonym's unit to the unit of the setting that it supplies.
     pub convert: Convert,
 }
 
-/// How a synonym's value becomes the setting's.
+/// The conversion from a synonym's unit to the unit of the setting that it supplies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Convert {
-    /// As it is.
+    /// No conversion: both settings use the same unit.
     Same,
-    /// Hours to milliseconds.
+    /// Converts hours to milliseconds.
     Hours,
-    /// Minutes to milliseconds.
+    /// Converts minutes to milliseconds.
     Minutes,
 }
 
 impl Convert {
-    /// Applies the conversion. What is not a number stays as it is, to be refused where it is validated.
+    /// Applies the conversion. Text that is not a number is returned unchanged, so that validation can reject
+    /// it.
     pub fn apply(self, text: &str) -> std::borrow::Cow<'_, str> {
         let factor = match self {
             Self::Same => return text.into(),
@@ -29,7 +31,7 @@ impl Convert {
             Self::Hours => 3_600_000,
         };
         match super::parse_long(text) {
-            // −1 hours is "no limit", as −1 ms is.
+            // −1 hours means unlimited, as does −1 ms.
             Some(n) if n < 0 => "-1".into(),
             Some(n) => n.saturating_mul(factor).to_string().into(),
             None => text.into(),
@@ -49,6 +51,8 @@ const fn minutes(name: &'static str) -> SynonymOf {
     SynonymOf { name, convert: Convert::Minutes }
 }
 
+/// The broker synonyms of each topic setting, highest precedence first. The table is sorted by topic setting
+/// for binary search.
 const TOPIC: &[(&str, &[SynonymOf])] = &[
     ("cleanup.policy", &[same("log.cleanup.policy")]),
     ("compression.gzip.level", &[same("compression.gzip.level")]),
@@ -86,7 +90,8 @@ const TOPIC: &[(&str, &[SynonymOf])] = &[
     ("unclean.leader.election.enable", &[same("unclean.leader.election.enable")]),
 ];
 
-/// Families of broker settings that mean the same, strongest first.
+/// Families of broker settings that configure the same value. Within a family, the setting with the highest
+/// precedence comes first.
 const BROKER: &[&[SynonymOf]] = &[
     &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")],
     &[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")],
@@ -94,22 +99,23 @@ const BROKER: &[&[SynonymOf]] = &[
     &[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")],
 ];
 
-/// The broker settings that hold for topics which do not set `name`, strongest first.
+/// Returns the broker settings that apply to topics that do not override `name`, highest precedence first.
 pub fn topic_synonyms(name: &str) -> &'static [SynonymOf] {
     TOPIC.binary_search_by(|(topic, _)| (*topic).cmp(name)).map_or(&[], |at| TOPIC[at].1)
 }
 
-/// The family of broker settings that `name` belongs to, itself included, strongest first; empty if it is alone.
+/// Returns the family of synonymous broker settings that includes `name`, highest precedence first. The result
+/// is empty if `name` has no synonyms.
 pub fn broker_synonyms(name: &str) -> &'static [SynonymOf] {
     let family = BROKER.iter().find(|family| family.iter().any(|synonym| synonym.name == name));
     match family {
-        // The scheduler interval stands in for the flush interval, and nothing for the scheduler's.
+        // The flush interval falls back to the scheduler interval, but the scheduler interval has no fallback.
         Some(family) if name != "log.flush.scheduler.interval.ms" => family,
         _ => &[],
     }
 }
 
-/// The broker setting that holds for groups which do not set `name`.
+/// Returns the broker setting that applies to groups that do not override `name`, if there is one.
 pub fn group_synonym(name: &str) -> Option<&'static str> {
     let broker = match name {
         "consumer.assignment.interval.ms" => "group.consumer.assignment.interval.ms",

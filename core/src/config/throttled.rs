@@ -3,22 +3,23 @@
 use super::value::list;
 use crate::ids::{BrokerId, PartitionIndex};
 
-/// The value of `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
+/// The parsed value of `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
 ///
-/// The broker of a pair is the one that throttles: on the leader's list the leader, on the follower's list the follower.
+/// Each pair names the broker that applies the throttle: the leader in the leader list, and the follower in the
+/// follower list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// Nothing is throttled.
+    /// No replica is throttled.
     #[default]
     None,
-    /// `*`
+    /// All replicas of the topic are throttled (`*`).
     All,
-    /// `partition:broker` pairs, sorted.
+    /// Only the listed `partition:broker` pairs are throttled. The list is sorted.
     Listed(Vec<(PartitionIndex, BrokerId)>),
 }
 
 impl ThrottledReplicas {
-    /// Reads a valid value; words that are no pairs count for nothing.
+    /// Parses a validated value. Items that are not `partition:broker` pairs are ignored.
     pub fn parse(text: &str) -> Self {
         if text.trim() == "*" {
             return Self::All;
@@ -33,7 +34,7 @@ impl ThrottledReplicas {
         if pairs.is_empty() { Self::None } else { Self::Listed(pairs) }
     }
 
-    /// Whether a broker throttles a partition.
+    /// Returns whether the replica of `partition` on `broker` is throttled.
     pub fn has(&self, partition: PartitionIndex, broker: BrokerId) -> bool {
         match self {
             Self::None => false,

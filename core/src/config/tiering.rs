@@ -1,4 +1,5 @@
-//! A broker's settings of tiering and backups: which object store it has, and how it uses it.
+//! A broker's typed settings for tiered storage and backups: the location and credentials of the object store,
+//! and the limits for uploads and reads.
 
 use super::InvalidValue;
 use super::broker::Reader;
@@ -6,35 +7,40 @@ use super::value::parse_boolean;
 use std::fmt;
 use std::time::Duration;
 
-/// Which object store, and how to get in. Whoever opens the store checks the URL.
+/// The location of the object store and the credentials to access it. The URL is validated later, by the code
+/// that opens the store.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct StoreSettings {
-    /// `highwater.tiering.url`
+    /// `highwater.tiering.url`: the location of the object store, such as `s3://BUCKET/PREFIX`.
     pub url: String,
-    /// `highwater.tiering.endpoint`
+    /// `highwater.tiering.endpoint`: the URL of the store's server; `None` uses the cloud provider's endpoint.
     pub endpoint: Option<String>,
-    /// `highwater.tiering.region`
+    /// `highwater.tiering.region`: the region of the S3 bucket.
     pub region: Option<String>,
-    /// `highwater.tiering.access.key.id`: for Azure the storage account
+    /// `highwater.tiering.access.key.id`: the S3 access key id, or the name of the Azure storage account.
     pub access_key_id: Option<String>,
-    /// `highwater.tiering.secret.access.key`: for Azure the account's key
+    /// `highwater.tiering.secret.access.key`: the S3 secret access key, or the key of the Azure storage
+    /// account.
     pub secret_access_key: Option<String>,
-    /// `highwater.tiering.google.credentials`: the path of a JSON file, or its text
+    /// `highwater.tiering.google.credentials`: a Google service account key, as the path of a JSON file or as
+    /// the JSON text itself.
     pub google_credentials: Option<String>,
-    /// `highwater.tiering.path.style`
+    /// `highwater.tiering.path.style`: whether S3 requests name the bucket in the path instead of the host.
+    /// `None` chooses by endpoint and bucket name.
     pub is_path_style: Option<bool>,
-    /// `highwater.tiering.ca.file`
+    /// `highwater.tiering.ca.file`: the path of a PEM file with the certificates to trust for the store's
+    /// endpoint.
     pub ca_file: Option<String>,
-    /// `highwater.tiering.proxy`
+    /// `highwater.tiering.proxy`: the URL of the HTTP proxy through which the node reaches the store.
     pub proxy: Option<String>,
-    /// `highwater.tiering.kms.key.id`
+    /// `highwater.tiering.kms.key.id`: the KMS key with which S3 encrypts new objects.
     pub kms_key_id: Option<String>,
-    /// `highwater.tiering.storage.class`
+    /// `highwater.tiering.storage.class`: the storage class (on Azure, the access tier) of new chunks.
     pub storage_class: Option<String>,
 }
 
 impl fmt::Debug for StoreSettings {
-    /// Leaves out the keys.
+    /// Formats the settings without the credentials.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StoreSettings")
             .field("url", &self.url)
@@ -44,56 +50,68 @@ impl fmt::Debug for StoreSettings {
     }
 }
 
-/// A broker's settings of tiering and backups.
+/// A broker's effective settings for tiered storage and backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TieringConfig {
-    /// The object store, if one is set.
+    /// The location and credentials of the object store; `None` if no store is configured.
     pub store: Option<StoreSettings>,
-    /// `highwater.tiering.backup`
+    /// `highwater.tiering.backup`: whether every topic is backed up to the object store, including topics that
+    /// are not tiered.
     pub backs_up_all: bool,
-    /// `highwater.tiering.interval.ms`: how long new records wait for a piece to fill
+    /// `highwater.tiering.interval.ms`: the time after which new records are uploaded even if they do not fill
+    /// a chunk.
     pub interval: Duration,
-    /// `highwater.tiering.piece.bytes`
+    /// `highwater.tiering.piece.bytes`: the target size of a chunk, the object in which a leader uploads record
+    /// batches.
     pub piece_bytes: usize,
-    /// `highwater.tiering.block.bytes`
+    /// `highwater.tiering.block.bytes`: the size of a block, the part of a chunk that one request reads from
+    /// the object store.
     pub block_bytes: usize,
-    /// `highwater.tiering.page.entries`
+    /// `highwater.tiering.page.entries`: the number of entries in one page of a partition's manifest, which
+    /// lists its uploaded chunks.
     pub page_entries: usize,
-    /// `highwater.tiering.delete.delay.ms`
+    /// `highwater.tiering.delete.delay.ms`: how long the store retains objects that the cluster no longer
+    /// needs. A restore can go back this far.
     pub delete_delay: Duration,
-    /// `highwater.tiering.metadata.interval.ms`
+    /// `highwater.tiering.metadata.interval.ms`: the interval between backups of the cluster metadata.
     pub backup_interval: Duration,
-    /// `highwater.tiering.stop.timeout.ms`
+    /// `highwater.tiering.stop.timeout.ms`: how long a graceful shutdown or a topic deletion waits for the
+    /// backup to catch up.
     pub stop_timeout: Duration,
-    /// `highwater.tiering.request.timeout.ms`
+    /// `highwater.tiering.request.timeout.ms`: the base timeout of a request to the object store.
     pub request_timeout: Duration,
-    /// `highwater.tiering.read.memory.bytes`
+    /// `highwater.tiering.read.memory.bytes`: the node's memory limit for data read from the object store.
     pub read_memory_bytes: usize,
-    /// `highwater.tiering.upload.memory.bytes`
+    /// `highwater.tiering.upload.memory.bytes`: the node's memory limit for chunks that are being uploaded.
     pub upload_memory_bytes: usize,
-    /// `remote.log.manager.task.interval.ms`
+    /// `remote.log.manager.task.interval.ms`: the interval between checks whether a partition has data to
+    /// upload or delete.
     pub task_interval: Duration,
-    /// `remote.log.manager.task.retry.backoff.ms`
+    /// `remote.log.manager.task.retry.backoff.ms`: the initial backoff after a failed request to the object
+    /// store.
     pub retry_backoff: Duration,
-    /// `remote.log.manager.task.retry.backoff.max.ms`
+    /// `remote.log.manager.task.retry.backoff.max.ms`: the maximum backoff after failed requests to the object
+    /// store.
     pub retry_backoff_max: Duration,
-    /// `remote.log.manager.copier.thread.pool.size`: uploads at one time
+    /// `remote.log.manager.copier.thread.pool.size`: the maximum number of concurrent uploads.
     pub uploads_max: usize,
-    /// `remote.log.reader.threads`: reads of the store at one time
+    /// `remote.log.reader.threads`: the maximum number of concurrent reads from the object store.
     pub reads_max: usize,
-    /// `remote.log.manager.copy.max.bytes.per.second` (KIP-956)
+    /// `remote.log.manager.copy.max.bytes.per.second`: the node's upload rate limit (KIP-956); `None` means
+    /// unlimited.
     pub copy_bytes_per_second: Option<u64>,
-    /// `remote.log.manager.fetch.max.bytes.per.second` (KIP-956)
+    /// `remote.log.manager.fetch.max.bytes.per.second`: the node's rate limit for reads from the object store
+    /// (KIP-956); `None` means unlimited.
     pub fetch_bytes_per_second: Option<u64>,
-    /// `remote.fetch.max.wait.ms`
+    /// `remote.fetch.max.wait.ms`: how long a consumer's fetch may wait for the object store.
     pub fetch_wait_max: Duration,
-    /// `remote.list.offsets.request.timeout.ms`
+    /// `remote.list.offsets.request.timeout.ms`: how long a ListOffsets request may wait for the object store.
     pub list_offsets_timeout: Duration,
 }
 
 impl TieringConfig {
     pub(super) fn resolve(read: &Reader<'_>) -> Self {
-        // The tables allow no negative value for any of these.
+        // The definitions of these settings allow no negative values.
         let millis = |name| Duration::from_millis(read.long(name).unsigned_abs());
         let size = |name| usize::try_from(read.long(name)).unwrap_or(usize::MAX);
         let rate = |name| read.limit(name).map(i64::unsigned_abs);
@@ -122,7 +140,8 @@ impl TieringConfig {
         }
     }
 
-    /// Checks that the settings name a store if they ask for one.
+    /// Checks that an object store is configured if a setting requires one, that the store's URLs contain no
+    /// secrets, and that the unsupported encryption of Aiven's plug-in is not enabled.
     pub(super) fn validate(read: &Reader<'_>) -> Result<(), InvalidValue> {
         let Some(store) = StoreSettings::resolve(read) else {
             let needs_store = ["remote.log.storage.system.enable", "highwater.tiering.backup"];
@@ -131,7 +150,8 @@ impl TieringConfig {
                 None => Ok(()),
             };
         };
-        // URLs are shown and logged, so they must not hold a secret. This message leaves them out.
+        // URLs are displayed and logged, so they must not contain a secret. For the same reason the error omits
+        // the URL.
         let urls = [
             ("highwater.tiering.url", Some(&store.url)),
             ("highwater.tiering.endpoint", store.endpoint.as_ref()),
@@ -153,7 +173,7 @@ impl TieringConfig {
     }
 }
 
-/// What to do where a store is needed and none is set.
+/// The advice appended to errors when a setting requires an object store and none is configured.
 pub(super) const SET_A_STORE: &str =
     "set highwater.tiering.url on every node, for example to file:///mnt/highwater or s3://BUCKET/PREFIX";
 
@@ -183,12 +203,14 @@ impl StoreSettings {
     }
 }
 
-/// Compose files and charts set a variable to nothing where they mean to leave it out.
+/// Returns the value of a setting, treating an empty value as unset. Compose files and Helm charts often set a
+/// variable to the empty string to omit it.
 fn filled(read: &Reader<'_>, name: &'static str) -> Option<String> {
     read.text(name).filter(|text| !text.is_empty())
 }
 
-/// The bucket that the settings of Aiven's plug-in name. Kafka uses it only while tiered storage is on, and so do we.
+/// Builds an `s3://` URL from the bucket and prefix settings of Aiven's tiered storage plug-in. As in Kafka,
+/// these settings apply only while `remote.log.storage.system.enable` is true.
 fn aivens_url(read: &Reader<'_>) -> Option<String> {
     if !read.boolean("remote.log.storage.system.enable") {
         return None;
@@ -198,7 +220,8 @@ fn aivens_url(read: &Reader<'_>) -> Option<String> {
     Some(format!("s3://{bucket}/{}", prefix.trim_matches('/')))
 }
 
-/// Whether a URL has `USER:PASSWORD@` or a query. A secret of S3 may have slashes, so the `@` can stand anywhere.
+/// Returns whether a URL contains `USER:PASSWORD@` or a query string. An S3 secret may contain slashes, so the
+/// `@` can appear anywhere after the scheme.
 fn may_hold_secret(url: &str) -> bool {
     let rest = match url.split_once("://") {
         Some((scheme, rest)) if !scheme.eq_ignore_ascii_case("file") => rest,
@@ -246,7 +269,7 @@ mod tests {
     #[test]
     fn asking_for_a_store_without_naming_one_says_what_to_set() {
         for name in ["remote.log.storage.system.enable", "highwater.tiering.backup"] {
-            let error = with(&[(name, "true")], BrokerConfig::validate).expect_err("there is no store");
+            let error = with(&[(name, "true")], BrokerConfig::validate).expect_err("no store is configured");
             assert!(error.0.contains("set highwater.tiering.url"), "{error}");
         }
     }
@@ -255,7 +278,7 @@ mod tests {
     fn a_url_with_a_secret_is_refused_without_showing_it() {
         for url in ["s3://id:hunter2/x@records", "az://records?sig=hunter2"] {
             let error =
-                with(&[("highwater.tiering.url", url)], BrokerConfig::validate).expect_err("it has a secret");
+                with(&[("highwater.tiering.url", url)], BrokerConfig::validate).expect_err("the URL contains a secret");
             assert!(!error.0.contains("hunter2"), "{error}");
         }
         assert_eq!(with(&[("highwater.tiering.url", "file:///mnt/a:b@c")], BrokerConfig::validate), Ok(()));

@@ -1,4 +1,5 @@
-//! A topic's settings in the types that the rest of the code works with, and the check before they are accepted.
+//! A topic's effective settings as typed fields, and the validation of a topic's overrides before they are
+//! accepted.
 
 use super::broker::segment_bytes_min;
 use super::layers::{ConfigMap, Layers};
@@ -10,80 +11,87 @@ use crate::batch::{Codec, Compression, Recompression, Rules, TimestampType};
 use crate::metadata::MirrorRole;
 use crate::time::Timestamp;
 
-/// What is done with old records (`cleanup.policy`). Both, either or, since Kafka 4.1, neither.
+/// The parsed `cleanup.policy` of a topic. Both policies, either one or, since Kafka 4.1, neither may be
+/// enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// Only the newest record of each key is kept.
+    /// Whether compaction is enabled, which retains only the newest record of each key.
     pub compact: bool,
-    /// Segments beyond the retention are deleted.
+    /// Whether segments that exceed the retention limits are deleted.
     pub delete: bool,
 }
 
-/// The effective settings of a topic. `None` is "no limit".
+/// The effective settings of a topic. A limit of `None` means unlimited.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
-    /// `cleanup.policy`
+    /// `cleanup.policy`: whether old records are compacted, deleted, or both.
     pub cleanup_policy: CleanupPolicy,
-    /// `compression.type` and its levels
+    /// `compression.type` and the codec's level: whether and how the broker recompresses produced batches.
     pub recompression: Recompression,
-    /// `delete.retention.ms`: how long tombstones stay after compaction
+    /// `delete.retention.ms`: how long compaction retains tombstones.
     pub delete_retention_ms: i64,
-    /// `file.delete.delay.ms`: how long files of deleted segments stay
+    /// `file.delete.delay.ms`: how long the files of deleted segments remain on disk.
     pub file_delete_delay_ms: i64,
-    /// `follower.replication.throttled.replicas`: those that throttle what they copy
+    /// `follower.replication.throttled.replicas`: the replicas whose fetches are throttled when they are
+    /// followers.
     pub follower_throttled: ThrottledReplicas,
-    /// `leader.replication.throttled.replicas`: those that throttle what they give to followers
+    /// `leader.replication.throttled.replicas`: the replicas whose responses to followers are throttled when
+    /// they are leaders.
     pub leader_throttled: ThrottledReplicas,
-    /// `flush.messages`: records between two flushes
+    /// `flush.messages`: the number of appended records that forces a flush; `None` means unlimited.
     pub flush_messages: Option<i64>,
-    /// `flush.ms`: time between two flushes
+    /// `flush.ms`: the time after which appended records are flushed; `None` means unlimited.
     pub flush_ms: Option<i64>,
-    /// `highwater.acks.durable`: acks=all waits for the disk
+    /// `highwater.acks.durable`: whether `acks=all` waits until the in-sync replicas have flushed the records
+    /// to disk.
     pub acks_durable: bool,
-    /// `errors.deadletterqueue.group.enable`
+    /// `errors.deadletterqueue.group.enable`: whether share groups may use this topic as a dead-letter queue.
     pub takes_dead_letters: bool,
-    /// `index.interval.bytes`
+    /// `index.interval.bytes`: the number of log bytes between two index entries.
     pub index_interval_bytes: i32,
-    /// `max.compaction.lag.ms`: after this time a record must be compacted
+    /// `max.compaction.lag.ms`: the age at which a record must be compacted; `None` means unlimited.
     pub compaction_lag_ms_max: Option<i64>,
-    /// `min.compaction.lag.ms`: before this time it must not
+    /// `min.compaction.lag.ms`: the age below which a record must not be compacted.
     pub compaction_lag_ms_min: i64,
-    /// `max.message.bytes`: the largest record batch
+    /// `max.message.bytes`: the maximum size of a record batch.
     pub message_bytes_max: i32,
-    /// `message.timestamp.after.max.ms`: how far in the future a record's time may lie
+    /// `message.timestamp.after.max.ms`: how far a record's timestamp may be ahead of the broker's clock.
     pub timestamp_after_ms_max: i64,
-    /// `message.timestamp.before.max.ms`: how far in the past
+    /// `message.timestamp.before.max.ms`: how much older than the broker's clock a record's timestamp may be.
     pub timestamp_before_ms_max: i64,
-    /// `message.timestamp.type`
+    /// `message.timestamp.type`: whether records carry the producer's create time or the broker's append time.
     pub timestamp_type: TimestampType,
-    /// `min.cleanable.dirty.ratio`
+    /// `min.cleanable.dirty.ratio`: the uncompacted fraction of a log at which compaction starts.
     pub cleanable_dirty_ratio_min: f64,
-    /// `min.insync.replicas`
+    /// `min.insync.replicas`: the minimum ISR size for a write with `acks=all` to succeed.
     pub insync_replicas_min: i32,
-    /// `preallocate`
+    /// `preallocate`: whether segments preallocate their disk space.
     pub preallocate: bool,
-    /// `retention.bytes`
+    /// `retention.bytes`: the partition size above which the oldest segments are deleted; `None` means
+    /// unlimited.
     pub retention_bytes: Option<i64>,
-    /// `retention.ms`
+    /// `retention.ms`: how long records are retained; `None` means forever.
     pub retention_ms: Option<i64>,
-    /// `segment.bytes`
+    /// `segment.bytes`: the size at which the log rolls a new segment.
     pub segment_bytes: i32,
-    /// `segment.index.bytes`
+    /// `segment.index.bytes`: the index size at which the log rolls a new segment.
     pub segment_index_bytes: i32,
-    /// `segment.jitter.ms`
+    /// `segment.jitter.ms`: the maximum random time by which a segment rolls early.
     pub segment_jitter_ms: i64,
-    /// `segment.ms`
+    /// `segment.ms`: the segment age at which the log rolls a new segment.
     pub segment_ms: i64,
-    /// What goes to the object store, and what stays on the disk.
+    /// The topic's tiered storage settings: when records are uploaded, and how long they remain on the local
+    /// disk.
     pub tiering: TopicTiering,
-    /// `unclean.leader.election.enable`
+    /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader.
     pub unclean_leader_election: bool,
-    /// The mirror that alone writes to the topic, if one does. The metadata say this, and no setting.
+    /// The topic's role in the mirror that is its only writer; `None` if the topic is not mirrored. This value
+    /// comes from the cluster metadata, not from a setting.
     pub mirror: Option<MirrorRole>,
 }
 
 impl Default for TopicConfig {
-    /// A topic with no overrides on a broker with no settings.
+    /// Returns the configuration of a topic without overrides, on a broker with default settings.
     fn default() -> Self {
         let empty = ConfigMap::new();
         let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty };
@@ -92,13 +100,15 @@ impl Default for TopicConfig {
 }
 
 impl TopicConfig {
-    /// Whether old records are to leave the disk for the object store. A compacted topic is only saved there.
+    /// Returns whether old records move from the local disk to the object store. A compacted topic is never
+    /// tiered: it is only backed up to the store.
     pub const fn is_tiered(&self) -> bool {
         self.tiering.is_enabled && !self.cleanup_policy.compact
     }
 
-    /// The effective settings of a topic with these overrides. Values are checked where they enter (here by
-    /// [`validate_topic`], in the broker's file when it is loaded); one that is bad nevertheless counts as not set.
+    /// Resolves the effective settings of a topic with the given overrides. Values are validated when they are
+    /// set (overrides by [`validate_topic`], the broker's file when it is loaded); a value that is invalid
+    /// nevertheless falls back to the default.
     pub fn resolve(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
         let read = Reader { layers, overrides };
         let cleanup_policy = read.text("cleanup.policy");
@@ -143,7 +153,8 @@ impl TopicConfig {
         }
     }
 
-    /// The settings of a mirror topic. Its log starts where the source's does, unless the mirror keeps records longer.
+    /// Adapts the settings for a topic that a mirror writes. Retention is disabled so that the log start offset
+    /// follows the source's, unless the mirror is configured to apply the target's own retention.
     pub(crate) fn of_mirror(mut self, role: MirrorRole) -> Self {
         if !role.keeps_longer {
             (self.retention_ms, self.retention_bytes) = (None, None);
@@ -151,7 +162,8 @@ impl TopicConfig {
         Self { mirror: Some(role), ..self }
     }
 
-    /// What a batch produced at `now` must be. What depends on the request is the caller's to fill in.
+    /// Returns the validation rules for a batch produced to this topic at `now`. The caller fills in the rules
+    /// that depend on the request.
     pub fn batch_rules(&self, now: Timestamp) -> Rules {
         let bytes = |n: i32| usize::try_from(n).expect("validated as not negative");
         Rules {
@@ -168,6 +180,8 @@ impl TopicConfig {
     }
 }
 
+/// Reads the effective values of one topic's settings as Rust types. An invalid value falls back to the
+/// default.
 pub(super) struct Reader<'a> {
     pub(super) layers: &'a Layers<'a>,
     pub(super) overrides: &'a ConfigMap,
@@ -176,14 +190,14 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     pub(super) fn text(&self, name: &'static str) -> String {
         let definition =
-            TOPIC.definition(name).expect("typed views name settings of the table, a test reads all");
+            TOPIC.definition(name).expect("typed configs read only defined settings, which a test checks");
         let value = self.layers.topic(self.overrides, definition).text;
         let value = value.filter(|text| definition.validate(text).is_ok());
         value.map_or_else(|| definition.default.unwrap_or_default().to_owned(), |text| text.trim().to_owned())
     }
 
     pub(super) fn long(&self, name: &'static str) -> i64 {
-        parse_long(&self.text(name)).expect("validated as a number, and so are defaults")
+        parse_long(&self.text(name)).expect("values and defaults are validated as numbers")
     }
 
     fn int(&self, name: &'static str) -> i32 {
@@ -194,7 +208,8 @@ impl Reader<'_> {
         parse_boolean(&self.text(name)).expect("validated as a BOOLEAN")
     }
 
-    /// Negative numbers and the largest are Kafka's two ways to say "no limit".
+    /// Reads a limit. Returns `None` for a negative value or `i64::MAX`, which are Kafka's two notations for
+    /// unlimited.
     pub(super) fn limit(&self, name: &'static str) -> Option<i64> {
         Some(self.long(name)).filter(|n| (0..i64::MAX).contains(n))
     }
@@ -212,21 +227,21 @@ impl Reader<'_> {
     }
 }
 
-/// Why a topic's overrides are refused: INVALID_CONFIG on the wire, with this text.
+/// The reason for rejecting a topic's overrides. Clients receive INVALID_CONFIG with this error's text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicConfig {
-    /// There is no such setting.
+    /// An override names an unknown setting.
     #[error("{0}")]
     Unknown(UnknownName),
-    /// A value is none of its setting.
+    /// A value is invalid for its setting.
     #[error("{0}")]
     Value(InvalidValue),
-    /// Two values contradict each other.
+    /// Two or more settings conflict with each other.
     #[error("{0}")]
     Conflict(String),
 }
 
-/// Checks a topic's overrides: names, values, and that they do not contradict each other.
+/// Validates a topic's overrides: their names, their values, and their consistency with each other.
 pub fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
     let segment_bytes_min = segment_bytes_min(layers);
     for (name, value) in overrides {
@@ -318,7 +333,7 @@ mod tests {
 
     #[test]
     fn contradictions_are_refused() {
-        // Whatever the policy is: it may become `compact` later.
+        // The check applies under any cleanup policy, because the policy may change to `compact` later.
         assert_eq!(
             refusal(&[("min.compaction.lag.ms", "100"), ("max.compaction.lag.ms", "50")]).as_deref(),
             Some("min.compaction.lag.ms=100 is larger than max.compaction.lag.ms=50")

@@ -1,4 +1,4 @@
-//! A topic's settings of tiering, and the rules for changing them (KIP-405, KIP-950).
+//! A topic's typed settings for tiered storage, and the validation of changes to them (KIP-405, KIP-950).
 
 use super::broker;
 use super::layers::{ConfigMap, Layers};
@@ -7,28 +7,32 @@ use super::topic::{InvalidTopicConfig, Reader};
 use super::value::list;
 use crate::retention::RetentionLimits;
 
-/// The value of `local.retention.*` that stands for `retention.*`.
+/// The sentinel value of `local.retention.*` that means "use the value of `retention.*`".
 const AS_RETENTION: i64 = -2;
-/// The value of `remote.copy.lag.*` that stands for `local.retention.*`.
+/// The sentinel value of `remote.copy.lag.*` that means "use the value of `local.retention.*`".
 const AS_LOCAL_RETENTION: i64 = -1;
 
-/// A topic's settings of tiering.
+/// A topic's effective settings for tiered storage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicTiering {
-    /// `remote.storage.enable`
+    /// `remote.storage.enable`: whether the topic uses tiered storage.
     pub is_enabled: bool,
-    /// `remote.log.copy.disable`
+    /// `remote.log.copy.disable`: whether uploads are stopped. Records that are already in the object store
+    /// remain readable.
     pub is_copy_disabled: bool,
-    /// `remote.log.delete.on.disable`
+    /// `remote.log.delete.on.disable`: whether tiered storage may be disabled, which deletes the topic's
+    /// records in the object store.
     pub deletes_on_disable: bool,
-    /// `local.retention.ms` and `local.retention.bytes`, with -2 resolved. A compacted topic has no limits here.
+    /// `local.retention.ms` and `local.retention.bytes`: the retention on the local disk, with the sentinel -2
+    /// resolved to the topic's total retention. Unlimited for a compacted topic.
     pub local_retention: RetentionLimits,
-    /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`. None: records are uploaded at once. Otherwise a finished
-    /// segment may be uploaded once retention with these limits would let it go.
+    /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`: a closed segment may be uploaded once retention with
+    /// these limits would delete it. `None` means that records are uploaded without a lag.
     pub copy_lag: Option<RetentionLimits>,
 }
 
-/// The names of the three limits that have one unit. Each may be at most as large as the one before it.
+/// The names of the three topic settings that limit total retention, local retention and upload lag in one unit
+/// (time or bytes). Each limit must not exceed the preceding one.
 struct Limits {
     retention: &'static str,
     local: &'static str,
@@ -42,7 +46,7 @@ const SIZE: Limits =
 
 impl Limits {
     fn local(&self, read: &Reader<'_>) -> Option<i64> {
-        // Without uploads, only `retention.*` deletes.
+        // While uploads are disabled, only `retention.*` deletes records.
         let follows_retention =
             read.long(self.local) == AS_RETENTION || read.boolean("remote.log.copy.disable");
         read.limit(if follows_retention { self.retention } else { self.local })
@@ -79,7 +83,7 @@ impl Limits {
     }
 }
 
-/// Whether the first limit allows more than the second. None is "no limit".
+/// Returns whether the first limit is larger than the second, where `None` means unlimited.
 fn exceeds(first: Option<i64>, second: Option<i64>) -> bool {
     first.unwrap_or(i64::MAX) > second.unwrap_or(i64::MAX)
 }
@@ -96,7 +100,7 @@ impl TopicTiering {
             deletes_on_disable: read.boolean("remote.log.delete.on.disable"),
             ..Self::default()
         };
-        // A compacted topic stays whole on the disk, and is saved without a lag.
+        // A compacted topic remains entirely on the local disk, and is backed up without a lag.
         if list(&read.text("cleanup.policy")).any(|word| word == "compact") {
             return tiering;
         }
@@ -110,7 +114,8 @@ impl TopicTiering {
     }
 }
 
-/// Checks the change of a topic's overrides from `before` to `after`. A new topic has none before.
+/// Validates the tiered storage settings when a topic's overrides change from `before` to `after`. For a new
+/// topic, `before` is empty.
 pub(crate) fn validate_topic_tiering(
     layers: &Layers<'_>,
     before: &ConfigMap,
@@ -127,7 +132,8 @@ pub(crate) fn validate_topic_tiering(
                     .to_owned(),
             ));
         }
-        // The other settings have no effect then, and earlier releases took any value for them.
+        // With tiering disabled the other settings have no effect, and earlier releases accepted any value for
+        // them.
         return Ok(());
     }
     if !was_enabled && StoreSettings::resolve(&broker::Reader::new(layers)).is_none() {
@@ -142,7 +148,7 @@ mod tests {
     use super::super::TopicConfig;
     use super::*;
 
-    /// Settings as `NAME=VALUE NAME=VALUE`.
+    /// Parses settings written as `NAME=VALUE NAME=VALUE`.
     fn map(text: &str) -> ConfigMap {
         let pairs = text.split_whitespace().map(|pair| pair.split_once('=').expect("NAME=VALUE"));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()

@@ -1,21 +1,24 @@
-//! A setting's value: from text to its type, or an error that says what the setting takes.
+//! Parsing, validation and canonical formatting of setting values. A validation error states which values the
+//! setting accepts.
 //!
-//! Accepts what Kafka accepts. Clients see a bad value by its error code; the text is for people.
+//! The parser accepts the same values as Kafka. Clients recognize an invalid value by the error code; the error
+//! text is for humans.
 
 use super::client_match;
 use super::definition::{Class, Definition, Kind, Valid};
 
-/// The lowest that `highwater.segment.bytes.min` can be.
+/// The lowest allowed value of `highwater.segment.bytes.min`.
 pub(super) const SEGMENT_BYTES_FLOOR: i64 = 1024;
-/// Its default, which is Kafka's limit.
+/// The default of `highwater.segment.bytes.min`, which equals Kafka's minimum segment size.
 const SEGMENT_BYTES_MIN_DEFAULT: i64 = 1 << 20;
 
-/// Why a value cannot be one of its setting, for the person who wrote it.
+/// The error for an invalid setting value. It contains a message for the user who set the value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidValue(pub String);
 
-/// The classes that Kafka uses where these settings name none. This broker does what they do, so a file may write them out.
+/// Pairs of a setting and the Java class that Kafka uses when that setting is unset. This broker behaves like
+/// these classes, so a configuration may name them explicitly.
 const BUILT_IN_CLASSES: [(&str, &str); 2] = [
     (
         "principal.builder.class",
@@ -25,7 +28,7 @@ const BUILT_IN_CLASSES: [(&str, &str); 2] = [
 ];
 
 impl Definition {
-    /// Whether `text` is a legal value, and if not, why.
+    /// Checks that `text` is a valid value for this setting. The error explains the violated constraint.
     pub fn validate(&self, text: &str) -> Result<(), InvalidValue> {
         let text = text.trim();
         match self.kind {
@@ -49,7 +52,7 @@ impl Definition {
         Ok(())
     }
 
-    /// The value as DescribeConfigs shows it: as parsed, and written as Java does.
+    /// Returns the value as DescribeConfigs reports it: parsed, and then formatted as Java would format it.
     pub fn canonical(&self, text: &str) -> String {
         let trimmed = text.trim();
         match self.kind {
@@ -78,7 +81,7 @@ impl Definition {
         text == self.default.unwrap_or_default() || BUILT_IN_CLASSES.contains(&(self.name, text.as_str()))
     }
 
-    /// Refuses a size of segments below `bytes_min`. Any other setting passes.
+    /// Rejects a segment size below `bytes_min`. Always succeeds if this setting is not a segment size.
     pub(super) fn check_segment_bytes(&self, text: &str, bytes_min: i32) -> Result<(), InvalidValue> {
         if self.valid != Valid::SegmentBytes {
             return Ok(());
@@ -93,10 +96,11 @@ impl Definition {
             Valid::SegmentBytes => (SEGMENT_BYTES_FLOOR, highest),
             _ => (lowest, highest),
         };
-        // Wider than any setting, so that a number with too many digits is still called too large.
+        // Parse as a wider type than any setting has, so that an overflowing number is reported as too large.
         let number: i128 = text.parse().map_err(|_| self.invalid(text, "it takes a whole number"))?;
         if number < i128::from(min) {
-            // The floor is of no use to somebody who has not lowered `highwater.segment.bytes.min`.
+            // Report the default minimum: the floor would mislead a user who has not lowered
+            // `highwater.segment.bytes.min`.
             let min = if self.valid == Valid::SegmentBytes { SEGMENT_BYTES_MIN_DEFAULT } else { min };
             return Err(self.invalid(text, &format!("the minimum is {min}")));
         }
@@ -112,7 +116,7 @@ impl Definition {
     fn check_double(&self, text: &str) -> Result<(), InvalidValue> {
         let number: f64 = text.parse().map_err(|_| self.invalid(text, "it takes a number"))?;
         match self.valid {
-            // Not a number is refused, too; Kafka lets it pass and then compares with it.
+            // NaN is rejected too; Kafka accepts it and then uses it in comparisons.
             Valid::Fraction(_) if number.is_nan() || number < 0.0 => {
                 Err(self.invalid(text, "the minimum is 0"))
             }
@@ -162,7 +166,8 @@ impl Definition {
     }
 }
 
-/// As Java's `Double.toString`: with a point always, and an exponent for what is large or small.
+/// Formats a number like Java's `Double.toString`: always with a decimal point, and with an exponent for large
+/// or small magnitudes.
 fn java_double(number: f64) -> String {
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         return format!("{number:?}");
@@ -174,7 +179,7 @@ fn java_double(number: f64) -> String {
     }
 }
 
-/// A boolean as Kafka reads it: `true` or `false` in any case.
+/// Parses a boolean as Kafka does: `true` or `false`, case-insensitively.
 pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("true") {
@@ -186,12 +191,12 @@ pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// An integer as Kafka reads it: decimal, with an optional sign.
+/// Parses an integer as Kafka does: decimal, with an optional sign.
 pub fn parse_long(text: &str) -> Option<i64> {
     text.trim().parse().ok()
 }
 
-/// The words of a list, trimmed, without those that are empty.
+/// Splits a comma-separated list into trimmed items, skipping empty items.
 pub fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|word| !word.is_empty())
 }
@@ -229,7 +234,7 @@ mod tests {
 
     #[test]
     fn bad_values_are_refused_with_what_the_setting_takes() {
-        // Kafka 4.3.1 refuses each of them, too.
+        // Kafka 4.3.1 also rejects each of these values.
         let cases = [
             ("retention.ms", "soon", "it takes a whole number"),
             ("retention.ms", "-4", "the minimum is -1"),

@@ -1,17 +1,19 @@
-//! The coordinators that live on one partition of an internal topic, side by side.
+//! Runs all coordinators of one partition of an internal topic.
 //!
-//! Several kinds may keep their records in one topic, as in Kafka. Each kind has a [`CoordinatorShard`] of its own, which
-//! loads, appends and fails by itself. [`Coordinators`] hides from the partition's cell which kinds there are: the cell
-//! says what became of the replica and its log, and carries out what [`Coordinators::next`] asks for.
+//! As in Kafka, several coordinator types may store their records in one topic. Each type has its own
+//! [`CoordinatorShard`], which loads, appends and fails independently. [`Coordinators`] hides the types from
+//! the partition's cell: the cell reports changes of the replica and its log, and carries out the effects that
+//! [`Coordinators::next_effect`] returns.
 //!
-//! # How to add a kind
+//! # How to add a coordinator type
 //!
-//! 1. Implement [`Coordinator`]. [`Coordinator::is_own`] names the types of its records, which no other kind on the same
-//!    topic may have. The records of other kinds never reach its `replay`.
-//! 2. Name it under its topic in [`super::internal_topics`], with its settings in [`super::CoordinatorConfig`].
-//! 3. Declare each [`Question`](super::Question) with the type of its answer, and ask it:
-//!    `partition.ask(question, |answer| ...)`. Where the kind is not hosted, the answer is what [`Coordinator::refuse`]
-//!    makes of `NOT_COORDINATOR`.
+//! 1. Implement [`Coordinator`]. [`Coordinator::owns_record_type`] selects its record types, which no other
+//!    coordinator on the same topic may use. The records of other coordinators never reach its `replay`.
+//! 2. List the coordinator under its topic in [`super::internal_topics`], and add its settings to
+//!    [`super::CoordinatorConfig`].
+//! 3. Declare each [`CoordinatorRequest`](super::CoordinatorRequest) with its reply type, and send it to the
+//!    partition with a callback for the reply. If the partition does not host the coordinator, the callback
+//!    receives the reply that [`Coordinator::reject`] builds for `NOT_COORDINATOR`.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -32,14 +34,17 @@ use crate::replica::{ProduceError, Produced};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Timestamp};
 
-/// An answer on its way to whoever asked. `H` is what the host lends to those who take answers.
+/// A closure that delivers a coordinator's reply to the requester when the host calls it. `H` is the context
+/// that the host passes to reply callbacks.
 pub type Answer<H> = Box<dyn FnOnce(&mut H) + Send>;
 
-/// Names one reading of a partition's log, for all coordinators that wait for one.
+/// Identifies one read of a partition's entire log, which serves all coordinators that are waiting to load
+/// their state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reading(pub u64);
 
-/// An append of a coordinator, whose outcome it is to hear.
+/// Identifies an append that a coordinator requested. The cell passes it back with the result, so that the
+/// result reaches the right shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnAppend {
     coordinator: usize,
@@ -47,19 +52,21 @@ pub struct OwnAppend {
     records: i64,
 }
 
-/// What coordinators ask of their cell.
+/// An action that the coordinators of a partition request from the partition's cell.
 pub enum Asked<H> {
-    /// Append a batch, if the replica still leads in this epoch; [`Coordinators::appended`] wants the outcome.
+    /// Append the batch if the replica is still the leader in the given epoch, and report the result to
+    /// [`Coordinators::handle_append_result`].
     Append(OwnAppend, LeaderEpoch, ValidBatch),
-    /// Send the markers of a committed decision to these partitions.
+    /// Send the transaction markers for a commit or abort decision to the given partitions. The decision is
+    /// already committed in the coordinator's log.
     Markers(Decision, Vec<TopicPartition>),
-    /// Pass a message on to the leader of another partition.
+    /// Send a transaction message to the leader of another partition.
     Send(TxnMessage),
-    /// Pass an answer on.
+    /// Deliver a reply to its requester by calling the closure.
     Answer(Answer<H>),
-    /// Tell the operator.
+    /// Log a coordinator's event for the operator.
     Event(Box<dyn fmt::Display + Send>),
-    /// Tell the operator that a record of the log was not applied.
+    /// Log that a record of the internal topic could not be replayed.
     ReplayFailed(ReplayError),
 }
 
@@ -76,10 +83,12 @@ impl<H> fmt::Debug for Asked<H> {
     }
 }
 
-/// The coordinators of one partition. Empty for all but internal topics.
+/// The coordinators hosted on one partition. The set is empty unless the partition belongs to an internal
+/// topic.
 pub struct Coordinators<H> {
     kinds: Vec<Box<dyn Kind<H>>>,
-    /// Answers to requests that nobody here decides on, and records that are nobody's.
+    /// Effects that no shard produced: replies to rejected requests, and errors for records that no hosted
+    /// coordinator owns.
     own: VecDeque<Asked<H>>,
     reading_last: Reading,
 }
@@ -97,30 +106,31 @@ impl<H> fmt::Debug for Coordinators<H> {
 }
 
 impl<H: 'static> Coordinators<H> {
-    /// Adds a coordinator.
+    /// Adds a coordinator, which runs in its own shard.
     #[must_use]
     pub fn with<C: Coordinator>(mut self, coordinator: C, config: ShardConfig) -> Self {
         self.kinds.push(Box::new(Hosted::<C, H>::new(CoordinatorShard::new(coordinator, config))));
         self
     }
 
-    /// Whether no coordinator lives here.
+    /// Returns whether the partition hosts no coordinator.
     pub const fn is_empty(&self) -> bool {
         self.kinds.is_empty()
     }
 
-    /// As [`Coordinator::follow_retention`], for each.
+    /// Calls [`Coordinator::update_retention`] on each hosted coordinator.
     pub fn follow_retention(&mut self, config: impl Fn() -> CoordinatorConfig) {
         self.kinds.iter_mut().for_each(|kind| kind.follow_retention(&config()));
     }
 
-    /// The coordinator of one kind.
+    /// Returns the shard of the coordinator type `C`, or `None` if the partition does not host that type.
     pub fn get<C: Coordinator>(&self) -> Option<&CoordinatorShard<C>> {
         let mut hosted = self.kinds.iter().filter_map(|kind| kind.as_any().downcast_ref::<Hosted<C, H>>());
         hosted.next().map(|hosted| &hosted.shard)
     }
 
-    /// Asks the coordinator of one kind. `then` gets the answer by way of [`Asked::Answer`], exactly once.
+    /// Submits a request to the coordinator of type `C`. `on_reply` receives the reply exactly once, through a
+    /// [`CoordinatorEffects::Reply`].
     pub fn request<C: Coordinator>(
         &mut self,
         now: Now,
@@ -130,7 +140,8 @@ impl<H: 'static> Coordinators<H> {
         self.ask::<C>(now, request, Box::new(|reply| Asked::Answer(Box::new(|host| then(host, reply)))));
     }
 
-    /// Answers a request with an error, as its coordinator would.
+    /// Rejects a request without passing it to the coordinator. `on_reply` receives the error reply that
+    /// coordinator type `C` builds for `error`.
     pub fn refuse<C: Coordinator>(
         &mut self,
         request: C::Request,
@@ -141,12 +152,15 @@ impl<H: 'static> Coordinators<H> {
         self.own.push_back(Asked::Answer(Box::new(|host| then(host, refusal))));
     }
 
-    /// Asks the transaction coordinator for the leader of a partition, who gets the answer by way of [`Asked::Send`].
+    /// Submits a partition leader's request to add its partition to a transaction. The transaction
+    /// coordinator's reply returns to that leader through a [`CoordinatorEffects::Send`].
     pub(crate) fn add_partition(&mut self, now: Now, message: AddPartition) {
         let (request, answer) = message.into_request();
         self.ask::<TransactionCoordinator>(now, request, Box::new(|reply| Asked::Send(answer(reply))));
     }
 
+    /// Passes a request to the shard of type `C`, or rejects it with `NOT_COORDINATOR` if the partition does
+    /// not host that type.
     fn ask<C: Coordinator>(&mut self, now: Now, request: C::Request, then: Asker<C, H>) {
         let mut kinds = self.kinds.iter_mut();
         match kinds.find_map(|kind| kind.as_any_mut().downcast_mut::<Hosted<C, H>>()) {
@@ -155,17 +169,20 @@ impl<H: 'static> Coordinators<H> {
         }
     }
 
-    /// The replica beside them has appended a marker, which ends at `end`.
+    /// Notifies all coordinators that the local replica has appended a transaction marker. `end` is the offset
+    /// after the marker.
     pub(crate) fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer) {
         self.kinds.iter_mut().for_each(|kind| kind.see_marker(now, end, marker, producer));
     }
 
-    /// The replica beside them has taken a step: in which epoch it leads now, if it does.
+    /// Notifies all coordinators of the epoch in which the local replica is the leader, or `None` if it is not
+    /// the leader. The cell calls this after each step of the replica.
     pub fn see_leadership(&mut self, now: Now, leads_in: Option<LeaderEpoch>) {
         self.kinds.iter_mut().for_each(|kind| kind.see_leadership(now, leads_in));
     }
 
-    /// What they ask for next, as the partition's high watermark is now. To be called until there is nothing.
+    /// Passes the partition's current high watermark to the coordinators, and returns their next effect. The
+    /// caller must repeat the call until it returns `None`.
     pub fn next(&mut self, now: Now, high_watermark: Offset) -> Option<Asked<H>> {
         if let Some(asked) = self.own.pop_front() {
             return Some(asked);
@@ -173,7 +190,8 @@ impl<H: 'static> Coordinators<H> {
         self.kinds.iter_mut().enumerate().find_map(|(at, kind)| kind.next(now, high_watermark, at))
     }
 
-    /// Begins to read the log for all who wait for that. The cell hands it in by [`Coordinators::load`].
+    /// Starts one read of the log for all coordinators that are waiting to load, and returns its id; `None` if
+    /// no coordinator is waiting. The cell then passes the log's entries to [`Coordinators::load`].
     pub fn begin_reading(&mut self) -> Option<Reading> {
         let reading = Reading(self.reading_last.0 + 1);
         let mut is_wanted = false;
@@ -186,7 +204,8 @@ impl<H: 'static> Coordinators<H> {
         })
     }
 
-    /// A piece of the log, in order.
+    /// Passes the next entries of the log, in log order, to the coordinators that take part in the given load.
+    /// Records that no coordinator owns are reported as replay failures.
     pub fn load(&mut self, now: Now, reading: Reading, records: Vec<Logged>) {
         let kinds = &self.kinds;
         for record in &records {
@@ -201,62 +220,66 @@ impl<H: 'static> Coordinators<H> {
         }
     }
 
-    /// The log was handed in up to its end.
+    /// Notifies the loading coordinators that all entries up to the log end offset `end` have been passed in.
     pub fn load_finished(&mut self, now: Now, reading: Reading, end: Offset) {
         self.kinds.iter_mut().for_each(|kind| kind.load_finished(now, reading, end));
     }
 
-    /// The log cannot be read.
+    /// Notifies the loading coordinators that the log could not be read.
     pub fn load_failed(&mut self, now: Now, reading: Reading) {
         self.kinds.iter_mut().for_each(|kind| kind.load_failed(now, reading));
     }
 
-    /// The outcome of an append that one of them asked for.
+    /// Passes the result of an append to the coordinator that requested it.
     pub fn appended(&mut self, now: Now, append: OwnAppend, result: Result<Produced, ProduceError>) {
         self.kinds[append.coordinator].appended(now, append, result);
     }
 
-    /// A deadline has passed.
+    /// Fires the expired timers of all coordinators. Data expires by `ageing_time` instead of the wall clock
+    /// (see [`crate::ageing`]).
     pub fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp) {
         self.kinds.iter_mut().for_each(|kind| kind.handle_timeout(now, ageing_time));
     }
 
-    /// Their next deadline.
+    /// Returns the earliest deadline of any hosted coordinator.
     pub fn next_timeout(&self) -> Option<Instant> {
         self.kinds.iter().filter_map(|kind| kind.next_timeout()).min()
     }
 
-    /// How many wait for an answer.
+    /// Returns the number of requests that are waiting for a reply from any hosted coordinator.
     pub fn waiting(&self) -> usize {
         self.kinds.iter().map(|kind| kind.waiting()).sum()
     }
 
-    /// Whether the state of each is what these records give: the whole log, read at this moment (O24).
+    /// Checks that each coordinator's durable state equals the result of replaying `records`, which must be the
+    /// entire current log (O24). Shards that are inactive or have unfinished appends or markers are skipped.
     ///
     /// # Errors
-    /// What differs.
+    /// Describes the two differing states, or the record that could not be replayed.
     pub fn compare_with_log(&self, records: &[Logged]) -> Result<(), String> {
         self.kinds.iter().try_for_each(|kind| kind.compare_with_log(records))
     }
 
-    /// As [`Coordinator::audit`], for each.
+    /// Calls [`Coordinator::audit`] on each hosted coordinator.
     ///
     /// # Errors
-    /// The first finding.
+    /// Returns the first violation found.
     pub fn audit(&self) -> Result<(), String> {
         self.kinds.iter().try_for_each(|kind| kind.audit())
     }
 
-    /// Panics if their states contradict themselves, or the replica beside them.
+    /// Panics if a coordinator's state is inconsistent, or if its leader epoch differs from the local
+    /// replica's.
     pub fn assert_invariants(&self, replica_leads_in: Option<LeaderEpoch>) {
         for kind in &self.kinds {
             kind.assert_invariants();
-            assert_eq!(kind.leads_in(), replica_leads_in, "a coordinator leads as long as its replica does");
+            assert_eq!(kind.leads_in(), replica_leads_in, "a coordinator's leadership must match its replica's");
         }
     }
 }
 
-/// What [`Coordinators`] needs of a coordinator, whatever it decides on.
+/// The type-erased interface of a hosted shard, which lets [`Coordinators`] store shards of different
+/// coordinator types in one list.
 trait Kind<H>: fmt::Debug + Send {
     fn as_any(&self) -> &dyn Any;
     fn as_any_mut(&mut self) -> &mut dyn Any;
@@ -279,10 +302,10 @@ trait Kind<H>: fmt::Debug + Send {
     fn assert_invariants(&self);
 }
 
-/// Whoever asked.
+/// The requester's callback, which converts a coordinator's reply into the effect that delivers the reply.
 type Asker<C, H> = Box<dyn FnOnce(<C as Coordinator>::Reply) -> Asked<H> + Send>;
 
-/// A shard with its outbox, and those who wait for its answers.
+/// A coordinator shard together with its undelivered effects and the callbacks of its pending requests.
 struct Hosted<C: Coordinator, H> {
     shard: CoordinatorShard<C>,
     outbox: Outbox<Effect<C>>,
@@ -290,9 +313,9 @@ struct Hosted<C: Coordinator, H> {
     asking: SortedMap<Token, Asker<C, H>>,
     token_last: Token,
     high_watermark: Offset,
-    /// The load that it asks for.
+    /// The load that the shard has requested and that has not started yet.
     wanted: Option<LoadId>,
-    /// The reading that is under way for it.
+    /// The read of the log that is in progress for this shard, paired with the shard's own id for that load.
     reading: Option<(Reading, LoadId)>,
 }
 
@@ -327,6 +350,8 @@ impl<C: Coordinator, H> Hosted<C, H> {
         self.input(now, Input::Request { token, request });
     }
 
+    /// Returns the shard's own id for a read of the log, or `None` if the shard does not take part in that
+    /// read.
     fn load_of(&self, reading: Reading) -> Option<LoadId> {
         self.reading.filter(|(known, _)| *known == reading).map(|(_, load)| load)
     }
@@ -367,7 +392,7 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
             match self.queue.pop_front()? {
                 Effect::Load { load } => self.wanted = Some(load),
                 Effect::Append { id, epoch, records } => {
-                    let count = i64::try_from(records.len()).expect("a batch counts its records in 32 bits");
+                    let count = i64::try_from(records.len()).expect("a batch's record count fits in 32 bits");
                     let append = OwnAppend { coordinator, id, records: count };
                     let batch = batch_of(&records, self.shard.producer_of(id), now.wall);
                     return Some(Asked::Append(append, epoch, batch));
@@ -454,25 +479,27 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
     }
 }
 
-/// The type that a record's key begins with, in all internal topics.
+/// Returns the record type, which is the first two bytes of the key in all internal topics. Returns `None` for
+/// a marker or a shorter key.
 fn record_type(logged: &Logged) -> Option<i16> {
     logged.record()?.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes))
 }
 
-/// Whether an entry is for this kind to judge. A marker is for all kinds, and so is a damaged record without a type.
+/// Returns whether coordinator type `C` should replay the log entry. Markers, and malformed records without a
+/// type, go to all coordinator types.
 fn is_own<C: Coordinator>(logged: &Logged) -> bool {
     record_type(logged).is_none_or(C::is_own)
 }
 
-/// Replays a record, unless it is another kind's.
+/// Replays a log entry into `durable`, unless the entry belongs to another coordinator type.
 ///
 /// # Errors
-/// As [`Coordinator::replay`].
+/// Returns the error of [`Coordinator::replay`].
 pub fn replay_own<C: Coordinator>(durable: &mut C::Durable, logged: &Logged) -> Result<(), ReplayError> {
     if is_own::<C>(logged) { C::replay(durable, logged.as_ref()) } else { Ok(()) }
 }
 
-/// A coordinator's records as one batch.
+/// Encodes a coordinator's records as one uncompressed batch, which is transactional if `producer` is given.
 fn batch_of(records: &[Record], producer: Option<Producer>, now: Timestamp) -> ValidBatch {
     let mut builder = Builder::new(Codec::None);
     if let Some(Producer { id, epoch }) = producer {
@@ -484,11 +511,11 @@ fn batch_of(records: &[Record], producer: Option<Producer>, now: Timestamp) -> V
     builder.build()
 }
 
-/// The records and markers of whole stored batches, and the offset behind the last whole one. A batch
-/// that is cut off at the end of the piece is left for the next.
+/// Decodes the records and markers of all complete batches in `batches`. Also returns the offset after the last
+/// complete batch, or `from` if there is none. A partial batch at the end is left for the next read.
 ///
 /// # Errors
-/// A batch whose records cannot be read.
+/// Fails if the records of a batch cannot be decoded.
 pub fn records_of(batches: &Bytes, from: Offset) -> Result<(Vec<Logged>, Offset), BatchError> {
     let mut found = Vec::new();
     let mut next = from;

@@ -1,6 +1,7 @@
-//! The table of internal topics: their names, the keys that lead to them, their settings, and who coordinates there.
+//! The table of internal topics: their names, their FindCoordinator key types, their settings, and the
+//! coordinators that they host.
 //!
-//! A new internal topic is a row of [`INTERNAL_TOPICS`]. Nothing else keeps a list of their names.
+//! To add an internal topic, add a row to [`INTERNAL_TOPICS`]. No other code lists the topics' names.
 
 use std::time::Duration;
 
@@ -13,24 +14,27 @@ use crate::config::BrokerConfig;
 use crate::ids::{BrokerId, TopicId, TopicPartition};
 use crate::metadata::{MetadataImage, REDRIVES_TOPIC};
 
-/// The topic of the groups: their members and committed offsets.
+/// The name of the internal topic that stores group membership and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// The topic of what share groups have read.
+/// The name of the internal topic that stores the delivery state of share groups.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
-/// The topic of transactional ids and their transactions.
+/// The name of the internal topic that stores transactional ids and the state of their transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// The topic of the schema registry. `_schemas` belongs to those who run Confluent's registry or Karapace on Highwater.
+/// The name of the internal topic of the built-in schema registry. The name `_schemas` is left free for users
+/// who run Confluent's registry or Karapace on Highwater.
 pub const SCHEMAS_TOPIC: &str = "__schemas";
 
-/// The id of the registry's topic in every cluster. Older releases let users create a topic of the same name, and this id tells the
-/// two apart. It is never needed twice, because the topic cannot be deleted.
+/// The fixed id of the schema registry's topic in every cluster. Older releases allowed users to create a topic
+/// of the same name, and this id distinguishes the two. The id is never reused, because the topic cannot be
+/// deleted.
 pub const SCHEMAS_TOPIC_ID: TopicId = TopicId(*b"highwaterschemas");
 
-/// The settings of the registry's topic that nobody can change. A lost schema makes all its records unreadable, and a leader that
-/// lacks one would give its id to another.
+/// The settings of the schema registry's topic that cannot be changed. They prevent the loss of schemas: a lost
+/// schema makes all records that use it unreadable, and a leader that lacks a schema would assign its id to
+/// another schema.
 pub(crate) const SCHEMAS_FIXED_SETTINGS: [(&str, &str); 5] = [
     ("cleanup.policy", "compact"),
     ("compression.type", "producer"),
@@ -39,19 +43,20 @@ pub(crate) const SCHEMAS_FIXED_SETTINGS: [(&str, &str); 5] = [
     ("unclean.leader.election.enable", "false"),
 ];
 
-/// The key types of FindCoordinator.
+/// The values of the `key_type` field in FindCoordinator requests.
 pub mod key_type {
-    /// The key is a group's id.
+    /// The key is a group id.
     pub const GROUP: i8 = 0;
     /// The key is a transactional id.
     pub const TRANSACTION: i8 = 1;
-    /// The key names the state of a share group.
+    /// The key identifies a share partition's state at the share coordinator.
     pub const SHARE: i8 = 2;
-    /// Our own, far above Kafka's. No client finds the schema registry by it: every node answers for the registry.
+    /// Highwater's own key type for the schema registry, far above Kafka's values. FindCoordinator does not
+    /// accept it, because every node can serve registry requests.
     pub const SCHEMAS: i8 = i8::MAX;
 }
 
-/// All topics that are there for the cluster itself.
+/// The table of all internal topics, which store the cluster's own state.
 pub(crate) const INTERNAL_TOPICS: &[InternalTopic] = &[
     InternalTopic::Coordinated(&OFFSETS),
     InternalTopic::Coordinated(&SHARE_STATE),
@@ -60,7 +65,7 @@ pub(crate) const INTERNAL_TOPICS: &[InternalTopic] = &[
     InternalTopic::Open(REDRIVES_TOPIC),
 ];
 
-/// Where groups are coordinated.
+/// The definition of `__consumer_offsets`, which hosts the group coordinator.
 pub const OFFSETS: CoordinatorTopic = CoordinatorTopic {
     name: OFFSETS_TOPIC,
     id: None,
@@ -76,7 +81,7 @@ pub const OFFSETS: CoordinatorTopic = CoordinatorTopic {
     kinds: &[Kind::Group],
 };
 
-/// Where the states of share groups are kept.
+/// The definition of `__share_group_state`, which hosts the share coordinator.
 pub const SHARE_STATE: CoordinatorTopic = CoordinatorTopic {
     name: SHARE_STATE_TOPIC,
     id: None,
@@ -88,14 +93,14 @@ pub const SHARE_STATE: CoordinatorTopic = CoordinatorTopic {
             share.topic_replication_factor,
             share.topic_segment_bytes,
         );
-        // Where there are fewer replicas, all of them are enough.
+        // The effective minimum is capped at the number of replicas.
         settings.configs.push(("min.insync.replicas", share.topic_insync_replicas_min.to_string()));
         settings
     },
     kinds: &[Kind::ShareState],
 };
 
-/// Where transactions are coordinated.
+/// The definition of `__transaction_state`, which hosts the transaction coordinator.
 pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
     name: TRANSACTIONS_TOPIC,
     id: None,
@@ -108,14 +113,14 @@ pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
             transactions.topic_segment_bytes,
         );
         settings.configs.push(("min.insync.replicas", transactions.topic_insync_replicas_min.to_string()));
-        // A coordinator that lacks a decision would make another one.
+        // A coordinator that lacks a commit or abort decision could decide differently.
         settings.configs.push(("unclean.leader.election.enable", "false".to_owned()));
         settings
     },
     kinds: &[Kind::Transaction],
 };
 
-/// Where the schema registry keeps its state.
+/// The definition of `__schemas`, which hosts the schema registry's coordinator.
 pub const SCHEMAS: CoordinatorTopic = CoordinatorTopic {
     name: SCHEMAS_TOPIC,
     id: Some(SCHEMAS_TOPIC_ID),
@@ -124,29 +129,31 @@ pub const SCHEMAS: CoordinatorTopic = CoordinatorTopic {
     settings: |BrokerConfig { offsets, .. }| {
         let mut configs = Vec::from(SCHEMAS_FIXED_SETTINGS.map(|(name, value)| (name, value.to_owned())));
         configs.push(("segment.bytes", offsets.topic_segment_bytes.to_string()));
-        // Where there are fewer replicas, all of them are enough.
+        // The effective minimum is capped at the number of replicas.
         configs.push(("min.insync.replicas", "2".to_owned()));
         TopicSettings { partitions: 1, replication_factor: offsets.topic_replication_factor, configs }
     },
     kinds: &[Kind::Schemas],
 };
 
-/// A row of [`INTERNAL_TOPICS`].
+/// An internal topic, classified by its writer. Each value is a row of [`INTERNAL_TOPICS`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum InternalTopic {
-    /// Coordinators write it, and the cluster creates it when the first of them is needed.
+    /// A topic that only coordinators write. The cluster creates it when one of its coordinators is first
+    /// needed.
     Coordinated(&'static CoordinatorTopic),
-    /// Our own clients create and write it.
+    /// A topic with the given name that Highwater's own client tools create and write.
     Open(&'static str),
 }
 
 impl InternalTopic {
-    /// The internal topic of this name.
+    /// Returns the internal topic with the given name, if there is one.
     pub(crate) fn named(name: &str) -> Option<Self> {
         INTERNAL_TOPICS.iter().copied().find(|topic| topic.name() == name)
     }
 
-    /// The internal topic that an existing topic is. A user's topic may have the name of one that a later release has added.
+    /// Returns the internal topic that matches an existing topic's name and id. The id is needed because a
+    /// user's topic may have a name that a later release made internal.
     pub(crate) fn of(name: &str, id: TopicId) -> Option<Self> {
         Self::named(name).filter(|topic| match topic {
             Self::Coordinated(topic) => topic.id.is_none_or(|own| own == id),
@@ -154,7 +161,7 @@ impl InternalTopic {
         })
     }
 
-    /// The topic's name.
+    /// Returns the topic's name.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Coordinated(topic) => topic.name,
@@ -162,29 +169,30 @@ impl InternalTopic {
         }
     }
 
-    /// Whether clients only read it.
+    /// Returns whether clients may only read the topic, and not write to it.
     pub(crate) const fn is_closed(self) -> bool {
         !matches!(self, Self::Open(_))
     }
 }
 
-/// An internal topic on whose partitions coordinators live.
+/// The definition of an internal topic whose partitions host coordinators.
 #[derive(Debug)]
 pub struct CoordinatorTopic {
     /// The topic's name.
     pub name: &'static str,
-    /// Its id, if that is the same in every cluster. A topic of this name with another id is a user's.
+    /// The topic's id, if it is the same in every cluster. A topic with this name and a different id is a
+    /// user's topic.
     pub id: Option<TopicId>,
-    /// The [`key_type`] by which FindCoordinator asks for its coordinators.
+    /// The [`key_type`] with which FindCoordinator requests select this topic's coordinators.
     pub key_type: i8,
-    /// The broker's setting that says how many replicas it is to have.
+    /// The name of the broker setting that specifies this topic's replication factor.
     pub replication_factor_setting: &'static str,
     settings: fn(&BrokerConfig) -> TopicSettings,
     kinds: &'static [Kind],
 }
 
 impl CoordinatorTopic {
-    /// All of them.
+    /// Returns all internal topics that host coordinators.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         INTERNAL_TOPICS.iter().filter_map(|topic| match topic {
             InternalTopic::Coordinated(topic) => Some(*topic),
@@ -192,42 +200,45 @@ impl CoordinatorTopic {
         })
     }
 
-    /// Those whose coordinators FindCoordinator finds. Their names were never open to users.
+    /// Returns the internal topics whose coordinators clients can locate with FindCoordinator. Users could
+    /// never create topics with these names.
     pub fn findable() -> impl Iterator<Item = &'static Self> {
         Self::all().filter(|topic| topic.key_type != key_type::SCHEMAS)
     }
 
-    /// The topic that coordinates keys of this type.
+    /// Returns the topic that coordinates keys of the given FindCoordinator key type, or `None` for an
+    /// unsupported type.
     pub fn of_key_type(key_type: i8) -> Option<&'static Self> {
         Self::findable().find(|topic| topic.key_type == key_type)
     }
 
-    /// The settings with which it is created.
+    /// Returns the settings with which the cluster creates this topic.
     pub fn settings(&self, broker: &BrokerConfig) -> TopicSettings {
         (self.settings)(broker)
     }
 
-    /// The partition that coordinates a key; `None` until the topic is created.
+    /// Returns the partition of this topic that coordinates `key`, or `None` if the topic does not exist yet.
     pub fn partition_of(&self, image: &MetadataImage, key: &str) -> Option<TopicPartition> {
         let topic = image.topic(self.name)?;
         Some(TopicPartition { topic_id: topic.id, partition: partition_for(key, topic.partition_count()) })
     }
 
-    /// The same partition with its leader; `None` while it has none.
+    /// Returns the partition of this topic that coordinates `key`, together with its leader. Returns `None` if
+    /// the topic does not exist or the partition has no leader.
     pub fn leader_of(&self, image: &MetadataImage, key: &str) -> Option<(TopicPartition, BrokerId)> {
         let partition = self.partition_of(image, key)?;
         Some((partition, image.partition(partition)?.leader?))
     }
 }
 
-/// How an internal topic is created.
+/// The partition count, replication factor and overrides with which an internal topic is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// How many replicas each has, as far as there are brokers.
+    /// The desired number of replicas per partition. Topic creation caps it at the number of brokers.
     pub replication_factor: i16,
-    /// Its own settings, by name.
+    /// The topic's configuration overrides, as pairs of setting name and value.
     pub configs: Vec<(&'static str, String)>,
 }
 
@@ -242,7 +253,7 @@ impl TopicSettings {
     }
 }
 
-/// The kinds of coordinators.
+/// The types of coordinator that an internal topic can host.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Group,
@@ -251,20 +262,22 @@ enum Kind {
     Schemas,
 }
 
-/// What the coordinators of a topic are set to.
+/// The configuration of the coordinators that an internal topic hosts.
 #[derive(Clone, Debug, Default)]
 pub struct CoordinatorConfig {
-    /// The most bytes of one append: `max.message.bytes` of the topic.
+    /// The maximum size of one appended batch: the internal topic's `max.message.bytes`.
     pub append_bytes_max: usize,
-    /// `offsets.commit.timeout.ms`
+    /// `offsets.commit.timeout.ms`: how long a reply of the group coordinator may wait for its records to be
+    /// committed.
     pub offsets_commit_timeout: Duration,
-    /// The limits of consumer groups.
+    /// The configuration of the group coordinator.
     pub group: GroupConfig,
-    /// The limits of transactions.
+    /// The configuration of the transaction coordinator.
     pub transaction: TransactionConfig,
 }
 
-/// The coordinators for a partition of this topic: none, unless the topic is internal.
+/// Creates the coordinators for one partition of `topic`. The result is empty unless `topic` is an internal
+/// topic that hosts coordinators.
 pub fn coordinators_of<H: 'static>(
     topic: &str,
     config: impl FnOnce() -> CoordinatorConfig,

@@ -1,33 +1,36 @@
-//! What the log of an internal topic tells a coordinator: records, and the markers that end transactions.
+//! The entries of an internal topic's log as a coordinator replays them: records, and the markers that end
+//! transactions.
 
 use super::Record;
 use crate::batch::Marker;
 use crate::ids::{ProducerEpoch, ProducerId};
 
-/// The producer of a transaction.
+/// The id and epoch of the producer that owns a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Producer {
     pub id: ProducerId,
-    /// Its session.
+    /// The producer epoch, which identifies the producer's session.
     pub epoch: ProducerEpoch,
 }
 
-/// One entry of the log. `R` is a [`Record`], or a reference to one.
+/// A record or transaction marker in the log of an internal topic. `R` is a [`CoordinatorRecord`] or a
+/// reference to one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Logged<R = Record> {
-    /// A record, with its producer if it is part of a transaction.
+    /// A record, with its producer if the record is part of a transaction.
     Record(R, Option<Producer>),
-    /// The end of this producer's transaction. Every coordinator of the partition hears of it.
+    /// The commit or abort marker that ends the given producer's transaction. Every coordinator of the
+    /// partition replays it.
     Marker(Marker, Producer),
 }
 
 impl<R> Logged<R> {
-    /// A record outside of any transaction.
+    /// Creates an entry for a record that is not part of a transaction.
     pub const fn plain(record: R) -> Self {
         Self::Record(record, None)
     }
 
-    /// The record, unless this is a marker.
+    /// Returns the record, or `None` if this entry is a marker.
     pub const fn record(&self) -> Option<&R> {
         match self {
             Self::Record(record, _) => Some(record),
@@ -35,7 +38,7 @@ impl<R> Logged<R> {
         }
     }
 
-    /// The same entry with its record borrowed.
+    /// Returns an equivalent entry that borrows the record.
     pub const fn as_ref(&self) -> Logged<&R> {
         match self {
             Self::Record(record, producer) => Logged::Record(record, *producer),

@@ -1,27 +1,27 @@
-//! Coordinators: state machines that keep their state in an internal topic, as consumer groups do in
+//! Coordinators: state machines that persist their state in an internal topic, as the group coordinator does in
 //! `__consumer_offsets`.
 //!
 //! ```text
 //! request -> plan(volatile, durable) -> records -> append + replay -> committed -> reply
 //! ```
 //!
-//! A [`Coordinator`] *plans*: it decides which records to write and what to answer, and returns both in a [`Plan`].
-//! The records are appended and at once *replayed* into its state, so that the next plan knows of them. The answer
-//! leaves when they are committed.
+//! A [`Coordinator`] *plans*: it decides which records to write and which replies to send, and puts both in a
+//! [`CoordinatorPlan`]. The records are appended and immediately *replayed* into its state, so that the next
+//! plan sees their effect. The replies are sent once the records are committed.
 //!
-//! It has two kinds of state:
+//! A coordinator has two kinds of state:
 //!
-//! - *Durable* state is what the log says. Only [`Coordinator::replay`] changes it, so another broker that reads the
-//!   log comes to the same state.
-//! - *Volatile* state, such as members who wait for a rebalance, changes while planning. It is never written, and a
-//!   new leader begins without it.
+//! - *Durable* state is the result of replaying the log. Only [`Coordinator::replay`] changes it, so another
+//!   broker that reads the log reaches the same state.
+//! - *Volatile* state, such as the members that wait for a rebalance, changes during planning. It is never
+//!   persisted, and a new leader starts without it.
 //!
-//! A [`CoordinatorShard`] runs these steps for one partition of the topic, beside the partition's replica. It knows
-//! nothing of groups, and a coordinator knows nothing of logs, offsets and epochs.
+//! A [`CoordinatorShard`] runs these steps for one partition of the topic, alongside the partition's replica.
+//! The shard contains no group logic, and a coordinator does not deal with logs or log offsets.
 //!
-//! The kinds are [`group`] for consumer groups, [`share_state`] for what share groups have read, [`transaction`], and [`schemas`]
-//! for the schema registry. [`internal_topics`] says on which topic each of them lives.
-//! [`hosted`] has them side by side on one partition, and tells how to add a kind.
+//! The coordinator types are [`group`] for consumer groups, [`share_state`] for the delivery state of share
+//! groups, [`transaction`], and [`schemas`] for the schema registry. [`internal_topics`] maps each type to its
+//! topic. [`hosted`] runs the coordinators of one partition, and explains how to add a type.
 
 pub mod group;
 pub mod hosted;
@@ -52,73 +52,78 @@ pub(crate) use plan::{ReplyWhen, TimerChange};
 pub use question::Question;
 pub use shard::{AppendId, CoordinatorShard, Effect, Input, LoadId, Phase, ShardConfig};
 
-/// One record of an internal topic: what a coordinator decided.
+/// A key-value record that a coordinator writes to its internal topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Names what the record is about; compaction keeps the newest record of each key.
+    /// The key, which identifies the entity that the record describes. Compaction retains the newest record of
+    /// each key.
     pub key: Bytes,
     /// The new value; `None` is a tombstone.
     pub value: Option<Bytes>,
 }
 
 impl Record {
-    /// The record's room in a batch whose records all have one timestamp, rounded up: its place in the batch is not
-    /// known yet.
+    /// Returns an upper bound for the record's encoded size in a batch whose records all have the same
+    /// timestamp. The size is not exact because the record's offset delta is not known yet.
     pub fn bytes(&self) -> usize {
-        /// Attributes, the distance of the timestamp and the number of headers; all are 0.
+        /// One byte each for the attributes, the timestamp delta and the header count, which are all 0.
         const ZEROS: usize = 3;
         const PLACE_MAX: usize = 5;
         let field = |bytes: &Bytes| varint::size(bytes.len() as i64) + bytes.len();
-        // No value is a length of -1, in one byte.
+        // A null value is encoded as the length -1, in one byte.
         let body = ZEROS + PLACE_MAX + field(&self.key) + self.value.as_ref().map_or(1, field);
         varint::size(body as i64) + body
     }
 }
 
-/// The size of a v2 batch's header.
+/// The size in bytes of the header of a v2 record batch.
 const BATCH_HEADER_BYTES: usize = 61;
 
-/// The size of a batch of these records, rounded up.
+/// Returns an upper bound for the encoded size of a batch of the given records, including the batch header.
 pub fn batch_bytes<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
     BATCH_HEADER_BYTES + records.into_iter().map(Record::bytes).sum::<usize>()
 }
 
-/// Why a record of the log was not applied.
+/// The reason why a coordinator could not replay a record from its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
-    /// A type or version from a newer release, which is skipped as Kafka skips it (KIP-915).
+    /// The record has a type or version from a newer release. It is skipped, as in Kafka (KIP-915).
     UnknownType(i16),
-    /// Bytes that are not what their type says.
+    /// The record's bytes cannot be decoded as its declared type.
     Malformed(&'static str),
 }
 
-/// What a machine over an internal topic decides. Stateless but for its configuration: all state is handed in.
+/// The decision logic of a state machine that persists its state in an internal topic. An implementation holds
+/// only its configuration; the shard passes all state to each method.
 pub trait Coordinator: Debug + Send + Sized + 'static {
-    /// The state that replaying the log gives. Two equal logs give equal states (O24).
+    /// The state that results from replaying the log. Equal logs produce equal states (O24).
     type Durable: Default + PartialEq + Debug + Send;
-    /// The state that dies with the leadership.
+    /// The in-memory state, which is never persisted and is dropped when the shard loses leadership or reloads.
     type Volatile: Debug + Send;
-    /// What clients and the node ask.
+    /// The requests that clients and the node send to this coordinator.
     type Request: Debug + Send;
-    /// What they are told.
+    /// The replies that this coordinator returns for requests.
     type Reply: Debug + Send;
-    /// The purposes of timers.
+    /// The key of a timer, which identifies the purpose of a deadline.
     type Timer: Clone + Ord + Debug + Send;
-    /// What an operator should read in the log; [`Infallible`](std::convert::Infallible) if there is nothing.
+    /// The events that this coordinator logs for operators; [`Infallible`](std::convert::Infallible) if it logs
+    /// none.
     type Event: Debug + Display + Send;
 
-    /// Whether records of this type are this coordinator's. Every key begins with its type, in two bytes. Other kinds may
-    /// keep their records in the same topic.
+    /// Returns whether records of `record_type` belong to this coordinator. Every record key starts with its
+    /// type in two bytes. Other coordinator types may store their records in the same topic.
     fn is_own(record_type: i16) -> bool;
 
-    /// Applies a record or a marker. Accepts whatever compaction can leave: values without what came before them,
-    /// tombstones of things never seen.
+    /// Applies a record or a transaction marker to the durable state. An implementation must accept any
+    /// sequence that compaction can leave, including values whose predecessors were removed and tombstones for
+    /// unknown keys.
     fn replay(durable: &mut Self::Durable, logged: Logged<&Record>) -> Result<(), ReplayError>;
 
-    /// Begins the volatile state from a loaded log, with its deadlines.
+    /// Builds the initial volatile state after the log has been loaded, and arms the initial timers in `plan`.
     fn start(&self, now: Now, durable: &Self::Durable, plan: &mut Plan<Self>) -> Self::Volatile;
 
-    /// Decides on a request. `token` may be answered in this plan or, if kept in the volatile state, in a later one.
+    /// Handles a request by adding records and replies to `plan`. The coordinator replies to `token` in this
+    /// plan, or stores the token in the volatile state and replies in a later plan.
     fn plan(
         &self,
         now: Now,
@@ -129,7 +134,8 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         plan: &mut Plan<Self>,
     );
 
-    /// Decides on a deadline that passed. The state may have moved on since it was armed.
+    /// Handles an expired timer by adding records and replies to `plan`. The state may have changed since the
+    /// timer was armed.
     fn plan_timeout(
         &self,
         now: Now,
@@ -139,28 +145,32 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         plan: &mut Plan<Self>,
     );
 
-    /// Takes over for how long things are kept. That follows the files of other brokers, so it changes while this one runs.
+    /// Updates the coordinator's retention periods from the given configuration. Brokers agree on these periods
+    /// across the cluster, so they can change at runtime when another broker registers.
     fn follow_retention(&mut self, _config: &CoordinatorConfig) {}
 
-    /// Whether this deadline deletes what is old. It then gets the time of [`crate::ageing`] as the wall clock.
+    /// Returns whether the timer deletes data by age. For such a timer, `plan_timeout` receives the time of
+    /// [`crate::ageing`], which is protected against clock jumps, as the wall-clock time.
     fn expires(_timer: &Self::Timer) -> bool {
         false
     }
 
-    /// Answers every token that the volatile state keeps, as it is about to be dropped.
+    /// Consumes the volatile state when the shard drops it, and returns an error reply for every request that
+    /// is still waiting in that state.
     fn abandon(volatile: Self::Volatile, error: ErrorCode) -> Vec<(Token, Self::Reply)>;
 
-    /// The answer to a request that is not planned at all.
+    /// Builds the error reply to a request that is rejected without being planned.
     fn refuse(request: Self::Request, error: ErrorCode) -> Self::Reply;
 
-    /// Turns an answer whose records were not committed into an error.
+    /// Converts a planned reply into an error reply because its records were not committed.
     fn fail(reply: Self::Reply, error: ErrorCode) -> Self::Reply;
 
-    /// Compares the volatile state with the one that a reload would begin with, and looks for missing deadlines (O24).
-    /// Only the simulators ask. A coordinator without volatile state has nothing to compare.
+    /// Compares the current volatile state with the state that a reload would produce, and checks for missing
+    /// timers (O24). Only the simulators call this method. A coordinator without volatile state has nothing to
+    /// compare.
     ///
     /// # Errors
-    /// What a fail-over would change, or what would wait for ever.
+    /// Describes a difference that a failover would cause, or state that would never time out.
     fn audit(
         _durable: &Self::Durable,
         _held: &Self::Volatile,
@@ -170,25 +180,26 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         Ok(())
     }
 
-    /// Panics if the states contradict themselves or each other.
+    /// Panics if the volatile or durable state is inconsistent, in itself or with the other.
     fn assert_invariants(&self, volatile: &Self::Volatile, durable: &Self::Durable);
 }
 
-/// The partition of an internal topic that coordinates a key: Kafka's `Utils.abs(key.hashCode()) % partitions`.
+/// Returns the partition of an internal topic that coordinates `key`, using Kafka's formula
+/// `Utils.abs(key.hashCode()) % partitions`.
 ///
 /// # Panics
-/// If the topic has no partitions.
+/// Panics if the topic has no partitions.
 pub fn partition_for(key: &str, partitions: i32) -> PartitionIndex {
     assert!(partitions > 0, "an internal topic has partitions");
     PartitionIndex(java_abs(java_hash(key)) % partitions)
 }
 
-/// Java's `String.hashCode`: over UTF-16 units, wrapping.
+/// Computes Java's `String.hashCode`, over UTF-16 code units and with wrapping arithmetic.
 fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// Kafka's `Utils.abs`: `i32::MIN` has no positive counterpart and counts as zero.
+/// Computes Kafka's `Utils.abs`, which maps `i32::MIN` to zero because it has no positive counterpart.
 const fn java_abs(n: i32) -> i32 {
     if n == i32::MIN { 0 } else { n.abs() }
 }
@@ -199,7 +210,7 @@ mod tests {
 
     #[test]
     fn strings_hash_as_in_java() {
-        // as printed by a JVM
+        // The expected hashes were printed by a JVM.
         for (text, hash) in [
             ("", 0),
             ("a", 97),

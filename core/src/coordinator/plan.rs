@@ -1,4 +1,5 @@
-//! What a coordinator decided: records, replies, timer changes and events, in the order decided.
+//! [`CoordinatorPlan`], the output of one coordinator decision: records, replies, timer changes and events,
+//! each in the order in which the coordinator added them.
 
 use super::transaction::Decision;
 use super::{Coordinator, Producer, Record};
@@ -6,35 +7,37 @@ use crate::ids::{LeaderEpoch, Token, TopicPartition};
 use crate::time::Instant;
 use std::time::Duration;
 
-/// When a planned reply may leave.
+/// The point at which the shard may send a planned reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyWhen {
-    /// At once: it tells nothing that only the log makes true (heartbeats, refusals, volatile state).
+    /// Send the reply immediately. It reveals nothing that depends on uncommitted records (heartbeats,
+    /// rejections, volatile state).
     Now,
-    /// Once all that is replayed so far, this plan's records included, is committed.
+    /// Send the reply once all records replayed so far, including this plan's, are committed.
     Committed,
 }
 
-/// A reply of a plan.
+/// A reply that a coordinator has planned, with its recipient and the point at which it may be sent.
 #[derive(Debug)]
 pub(crate) struct PlannedReply<R> {
-    /// Who waits for it.
+    /// The token that identifies the request to which this is the reply.
     pub(crate) token: Token,
-    /// What they are told.
+    /// The reply to deliver to the requester.
     pub(crate) reply: R,
     pub(crate) when: ReplyWhen,
 }
 
-/// A change of the shard's deadlines.
+/// A change to the shard's timers that a plan requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TimerChange<T> {
-    /// Sets or moves the deadline of this purpose.
+    /// Sets the deadline of the given timer, replacing its previous deadline.
     Arm(T, Instant),
-    /// Forgets it.
+    /// Cancels the given timer, if it is armed.
     Cancel(T),
 }
 
-/// The outcome of one decision. The shard carries it out as a whole.
+/// The records, replies, timer changes and events that result from one coordinator decision. The shard executes
+/// the entire plan in one step.
 #[derive(Debug)]
 pub struct Plan<C: Coordinator> {
     pub(super) epoch: LeaderEpoch,
@@ -63,57 +66,59 @@ impl<C: Coordinator> Default for Plan<C> {
 }
 
 impl<C: Coordinator> Plan<C> {
-    /// Adds a record. The records of one plan are appended as one batch, as long as they fit into one.
+    /// Adds a record to the plan. The records of one plan are appended in the same batch if they fit in one.
     pub fn append(&mut self, record: Record) {
         self.records.push(record);
     }
 
-    /// Makes the records of this plan part of a producer's transaction.
+    /// Makes the records of this plan part of the given producer's transaction.
     pub(crate) const fn in_transaction_of(&mut self, producer: Producer) {
         self.producer = Some(producer);
     }
 
-    /// Has markers sent to these partitions, once all that is replayed so far is committed.
+    /// Schedules the transaction markers for `decision` to be sent to `partitions` once all records replayed so
+    /// far are committed.
     pub(crate) fn send_markers(&mut self, decision: Decision, partitions: Vec<TopicPartition>) {
         self.decisions.push((decision, partitions));
     }
 
-    /// The leader epoch in which the coordinator plans.
+    /// Returns the leader epoch of the internal topic's partition in which this plan is made.
     pub const fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// Answers at once.
+    /// Adds a reply that the shard sends immediately, without waiting for a commit.
     pub(crate) fn reply_now(&mut self, token: Token, reply: C::Reply) {
         self.replies.push(PlannedReply { token, reply, when: ReplyWhen::Now });
     }
 
-    /// Answers when the state that the answer was made from is committed.
+    /// Adds a reply that the shard sends once all records replayed so far, including this plan's, are
+    /// committed.
     pub fn reply_committed(&mut self, token: Token, reply: C::Reply) {
         self.replies.push(PlannedReply { token, reply, when: ReplyWhen::Committed });
     }
 
-    /// Sets or moves a deadline.
+    /// Sets the deadline of `timer`, replacing its previous deadline.
     pub fn arm(&mut self, timer: C::Timer, at: Instant) {
         self.timers.push(TimerChange::Arm(timer, at));
     }
 
-    /// Forgets a deadline.
+    /// Cancels `timer`, if it is armed.
     pub fn cancel(&mut self, timer: C::Timer) {
         self.timers.push(TimerChange::Cancel(timer));
     }
 
-    /// Moves all deadlines that were set before this plan.
+    /// Postpones by `delay` all timers that were armed before this plan.
     pub(crate) const fn postpone(&mut self, by: Duration) {
         self.postponement = Some(by);
     }
 
-    /// Tells the operator.
+    /// Adds an event that the node logs for the operator.
     pub fn event(&mut self, event: C::Event) {
         self.events.push(event);
     }
 
-    /// The records decided so far.
+    /// Returns the records added to the plan so far.
     pub fn records(&self) -> &[Record] {
         &self.records
     }

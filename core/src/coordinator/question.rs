@@ -1,40 +1,42 @@
-//! A request to a coordinator, together with the type of its answer.
+//! Typed requests to a coordinator, each paired with the type of its reply.
 //!
-//! A shard sees one type of requests and one of replies. Whoever asks knows better, and need not match on the reply.
+//! A shard handles one enum of requests and one enum of replies. [`CoordinatorRequest`] links each request
+//! variant to its reply variant, so that requesters do not have to match on the reply enum.
 
 use highwater_protocol::ErrorCode;
 
 use super::Coordinator;
 
-/// One kind of request to a coordinator.
+/// A specific request to a coordinator, with the type of its reply.
 pub trait Question: Sized + 'static {
-    /// Who answers.
+    /// The coordinator type that handles this request.
     type Coordinator: Coordinator;
-    /// What it answers.
+    /// The type of the reply to this request.
     type Answer;
 
-    /// The question as the coordinator takes it.
+    /// Converts this request into the coordinator's request enum.
     fn into_request(self) -> <Self::Coordinator as Coordinator>::Request;
 
-    /// The answer in a reply of another broker; `None` if it replies to another kind of question.
+    /// Extracts this request's reply from the coordinator's reply enum. Returns `None` if the reply belongs to
+    /// a different request type, which is possible if it came from another broker.
     fn try_answer(reply: <Self::Coordinator as Coordinator>::Reply) -> Option<Self::Answer>;
 
-    /// The answer in a reply of a coordinator of this process.
+    /// Extracts this request's reply from the reply enum of a coordinator in this process.
     ///
     /// # Panics
-    /// If it replies to another kind of question.
+    /// Panics if the reply belongs to a different request type.
     fn answer(reply: <Self::Coordinator as Coordinator>::Reply) -> Self::Answer {
-        Self::try_answer(reply).expect("a coordinator answers the question that it was asked")
+        Self::try_answer(reply).expect("a coordinator's reply matches the type of its request")
     }
 
-    /// The answer if the question reaches no coordinator.
+    /// Builds the error reply for a request that cannot reach a coordinator.
     fn refused(self, error: ErrorCode) -> Self::Answer {
         Self::answer(Self::Coordinator::refuse(self.into_request(), error))
     }
 }
 
-/// Declares a coordinator's questions. Each line gives a [`Question`], and a variant of the same name in the enum of
-/// requests and in the enum of replies.
+/// Declares a coordinator's requests. Each line generates a struct that implements [`CoordinatorRequest`], and
+/// a variant of the same name in both the request enum and the reply enum.
 macro_rules! questions {
     (
         $coordinator:ident: $request:ident -> $reply:ident;

@@ -1,18 +1,19 @@
-//! One partition of an internal topic, with the coordinator that keeps its state there.
+//! [`CoordinatorShard`], the state machine that runs one coordinator on one partition of an internal topic.
 //!
 //! ```text
-//!   Leads(epoch) ──> Load{load} ··· Load(records)* ··· LoadFinished(end) ──> active
+//!   Leadership(epoch) ──> Load{load} ··· Load(records)* ··· LoadFinished(end) ──> active
 //!   Request ──> plan ──> replay ──> Append{id, epoch} ··· Appended(id, end) ··· HighWatermark >= end ──> Reply
 //!                 └──> Reply                     (if it depends on nothing in the log)
 //! ```
 //!
-//! A decision is replayed at once, so that the next one takes it into account. Replies that depend on it wait until it
-//! is committed. If an append fails, all later decisions were based on a record that does not exist: the shard drops
-//! its state, answers every waiting request with an error, and loads the log again. For the same reason only one
-//! append is under way at a time. Decisions made meanwhile go into the next one.
+//! The shard replays a plan's records immediately, so that the next plan sees their effect. Replies that depend
+//! on the records are deferred until the records are committed. If an append fails, all later plans were based
+//! on a record that may not exist, so the shard drops its state, fails every pending request, and reloads the
+//! log. For the same reason, only one append is in flight at a time; records planned in the meantime go into
+//! the next append.
 //!
-//! The shard decides nothing about groups, and it knows no batch format: records are keys and values, and the shell
-//! reports their offsets.
+//! The shard contains no group logic and does not encode batches: its records are keys and values, and the
+//! shell reports their offsets. [`ShardPhase`] lists the states and transitions.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,22 +33,24 @@ use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
 
-/// Names an append of this shard, over all its epochs: a late answer to an older append is known as such.
+/// Identifies an append of one shard. Ids increase across leader epochs, so the shard can recognize a late
+/// result of an older append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AppendId(pub u64);
 
-/// Names one reading of the log, over all epochs of the shard.
+/// Identifies one load of the log by a shard. Ids increase across leader epochs, so the shard can ignore the
+/// input of an outdated load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoadId(pub u64);
 
-/// Limits of a shard.
+/// The timeouts and size limit of a coordinator shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardConfig {
     /// How long a reply may wait for its records to be committed (`offsets.commit.timeout.ms`).
     pub commit_timeout: Duration,
-    /// How long to wait before the log is read again after a failed load.
+    /// The delay before the shard reloads the log after a failed load or repeatedly failed appends.
     pub load_retry: Duration,
-    /// The most bytes of one append as a batch: `max.message.bytes` of the internal topic.
+    /// The maximum size of one appended batch: the internal topic's `max.message.bytes`.
     pub append_bytes_max: usize,
 }
 
@@ -61,109 +64,122 @@ impl Default for ShardConfig {
     }
 }
 
-/// What a shard hears.
+/// An input to a [`CoordinatorShard`].
 #[derive(Debug)]
 pub enum Input<C: Coordinator> {
-    /// In which epoch the replica beside it leads the partition, if it does; to be said after each of the replica's steps.
-    /// The coordinator leads exactly as long, so that it never outlives its log. Every append is bound to the epoch.
+    /// The epoch in which the local replica leads the partition, or `None` if it is not the leader. The shell
+    /// sends this input after each step of the replica, so that the coordinator leads exactly as long as the
+    /// replica and never outlives its log. Every append is bound to the epoch.
     Leads(Option<LeaderEpoch>),
-    /// Records of the log in order, as [`Effect::Load`] asked. Any number of times.
+    /// The next entries of the log, in log order, in response to [`ShardEffect::Load`]. One load may deliver
+    /// any number of these inputs.
     Load {
-        /// The load they belong to.
+        /// The id of the load to which the entries belong.
         load: LoadId,
-        /// The records and markers.
+        /// The records and transaction markers read from the log.
         records: Vec<Logged>,
     },
-    /// All records up to the log's end were handed in.
+    /// The load has delivered all entries up to the end of the log.
     LoadFinished {
-        /// The load that is finished.
+        /// The id of the finished load.
         load: LoadId,
-        /// The log end offset: what replaying gave is committed once the high watermark is there.
+        /// The log end offset. The loaded state is committed once the high watermark reaches this offset.
         end: Offset,
     },
-    /// The log could not be read.
+    /// The load failed because the log could not be read.
     LoadFailed {
-        /// The load that failed.
+        /// The id of the failed load.
         load: LoadId,
     },
-    /// An append is in the log.
+    /// A requested append has been written to the log; it may not be committed yet.
     Appended {
         id: AppendId,
-        /// The offset after its last record.
+        /// The offset after the last appended record.
         end: Offset,
     },
-    /// An append is not in the log, or nobody knows.
+    /// A requested append failed, or its outcome is unknown.
     AppendFailed {
         id: AppendId,
-        /// The replica's reason.
+        /// The error that the replica returned for the append.
         error: ErrorCode,
     },
-    /// The partition's high watermark moved.
+    /// The partition's high watermark has moved to the given offset.
     HighWatermark(Offset),
-    /// The replica has appended a marker. It is replayed once it is committed, perhaps behind later records: those are not of
-    /// its producer, so the order makes no difference.
+    /// The replica has appended a transaction marker. The shard replays the marker once it is committed,
+    /// possibly after later records. Those records belong to other producers, so the order does not matter.
     Marker {
-        /// The offset behind it.
+        /// The offset after the marker.
         end: Offset,
-        /// Commit or abort.
+        /// Whether the marker commits or aborts the transaction.
         marker: Marker,
-        /// Whose transaction it ends.
+        /// The producer whose transaction the marker ends.
         producer: Producer,
     },
-    /// Someone asks something.
+    /// A request for the coordinator, from a client or from the node.
     Request {
-        /// Who waits for the answer.
+        /// The token that identifies the request. [`ShardEffect::Reply`] returns it with the reply.
         token: Token,
-        /// What they ask.
+        /// The request that the coordinator is to handle.
         request: C::Request,
     },
 }
 
-/// What a shard asks for.
+/// An action that a [`CoordinatorShard`] requests from its shell.
 #[derive(Debug)]
 pub enum Effect<C: Coordinator> {
-    /// Read the partition's log from its start to its end and hand it in.
+    /// Read the partition's entire log, and pass the entries to the shard as [`ShardInput::Load`].
     Load {
-        /// Comes back with the records.
+        /// The id of the load, which the shell includes in every input for this load.
         load: LoadId,
     },
-    /// Append these records as one batch, if the replica still leads in this epoch.
+    /// Append the records as one batch, if the replica is still the leader in `epoch`.
     Append {
-        /// Comes back with the outcome.
+        /// The id of the append, which the shell includes when it reports the result.
         id: AppendId,
-        /// The epoch under which the state was loaded.
+        /// The leader epoch in which the shard loaded its state.
         epoch: LeaderEpoch,
-        /// Never empty.
+        /// The records to append; never empty.
         records: Vec<Record>,
     },
-    /// Send the markers of a committed decision to these partitions.
+    /// Send the transaction markers for a commit or abort decision to the given partitions. The decision is
+    /// already committed in the coordinator's log.
     Markers(Decision, Vec<TopicPartition>),
-    /// Answer a request.
+    /// Deliver the reply to a request.
     Reply {
-        /// Who waits.
+        /// The token of the request to which this is the reply.
         token: Token,
-        /// What they are told.
+        /// The reply to deliver to the requester.
         reply: C::Reply,
     },
-    /// Tell the operator.
+    /// Log a coordinator's event for the operator.
     Event(C::Event),
-    /// A record of the log was not applied. A malformed one fails the load.
+    /// Log that a record could not be replayed. A malformed record also fails the load.
     ReplayFailed(ReplayError),
 }
 
-/// Where a shard stands.
+/// The lifecycle state of a coordinator shard.
+///
+/// - Any state changes to `Loading` when the replica becomes leader in a new epoch, and to `Follower` when it
+///   stops leading.
+/// - `Loading` changes to `Active` when the load finishes, and to `Failed` after a read error or a malformed
+///   record.
+/// - `Active` changes to `Loading` when an append fails, or to `Failed` if the previous append also failed and
+///   no reply was deferred.
+/// - `Failed` changes to `Loading` after the retry backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Not the leader: everything is refused with `NOT_COORDINATOR`.
+    /// The replica is not the leader. The shard rejects all requests with `NOT_COORDINATOR`.
     Follower,
-    /// Reading the log: `COORDINATOR_LOAD_IN_PROGRESS`.
+    /// The shard is replaying the log, and rejects requests with `COORDINATOR_LOAD_IN_PROGRESS`.
     Loading,
-    /// The log could not be read, or takes no appends; it is tried again.
+    /// The log could not be loaded, or appends failed repeatedly. The shard rejects requests with
+    /// `NOT_COORDINATOR`, and reloads after a backoff.
     Failed,
-    /// Deciding.
+    /// The shard has loaded the log and handles requests.
     Active,
 }
 
+/// A reply that waits until the append `required_append` is committed, and fails at `deadline`.
 #[derive(Debug)]
 struct Held<R> {
     needs: AppendId,
@@ -172,6 +188,7 @@ struct Held<R> {
     reply: R,
 }
 
+/// The lifecycle state of a shard, with the data of each state. [`ShardPhase`] lists the transitions.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a shard has one role, and it is rarely moved")]
 enum Role<C: Coordinator> {
@@ -181,31 +198,35 @@ enum Role<C: Coordinator> {
     Active(Active<C>),
 }
 
-/// What only a loaded leader has.
+/// The state of a shard that leads its partition and has finished loading the log.
 #[derive(Debug)]
 struct Active<C: Coordinator> {
     epoch: LeaderEpoch,
     durable: C::Durable,
     volatile: C::Volatile,
     timers: Timers<C::Timer>,
-    /// The newest append decided, and thus replayed.
+    /// The id of the newest planned append. Its records are already replayed into the durable state.
     replayed: AppendId,
-    /// The newest append below the high watermark.
+    /// The id of the newest append that is entirely below the high watermark.
     committed: AppendId,
-    /// Decided but not yet asked for: each entry fits into one batch.
+    /// The planned appends that have not been requested from the shell yet. Each entry fits in one batch.
     queue: VecDeque<(AppendId, Vec<Record>)>,
     in_flight: Option<AppendId>,
-    /// The appends that belong to a transaction, queued or in flight. Each is a batch of its own.
+    /// The producer of each queued or in-flight append that belongs to a transaction. Such an append is never
+    /// merged with another.
     transactional: SortedMap<AppendId, Producer>,
-    /// Decisions whose markers wait for the commit of an append.
+    /// The commit or abort decisions whose markers are sent to the listed partitions once the given append is
+    /// committed.
     decisions: VecDeque<(AppendId, Decision, Vec<TopicPartition>)>,
-    /// In the log but not yet committed, with the end offset of each.
+    /// The appends that are in the log but not committed yet, each with its end offset.
     appended: VecDeque<(AppendId, Offset)>,
-    /// In the order of what they need, which is that of their deadlines, too.
+    /// The replies that wait for a commit, ordered by the append that they require, and therefore also by
+    /// deadline.
     held: VecDeque<Held<C::Reply>>,
 }
 
-/// A coordinator over one partition of an internal topic. See the [module](self).
+/// The state machine that runs one coordinator on one partition of an internal topic: it loads the log, appends
+/// planned records, and defers replies until the records are committed. See the [module](self).
 #[derive(Debug)]
 pub struct CoordinatorShard<C: Coordinator> {
     coordinator: C,
@@ -213,15 +234,16 @@ pub struct CoordinatorShard<C: Coordinator> {
     high_watermark: Offset,
     append_last: AppendId,
     load_last: LoadId,
-    /// The last append of this leadership has failed.
+    /// Whether the most recent append in the current leader epoch failed.
     is_refused: bool,
-    /// Markers of this leadership that are not replayed yet. They outlive a reload, which may not reach them.
+    /// The transaction markers appended in the current leader epoch that are not replayed yet, each with its
+    /// end offset. They survive a reload, because the reload may not read as far as the markers.
     markers: VecDeque<(Offset, Marker, Producer)>,
     role: Role<C>,
 }
 
 impl<C: Coordinator> CoordinatorShard<C> {
-    /// A shard that leads nothing yet.
+    /// Creates a shard in the follower state.
     pub fn new(coordinator: C, config: ShardConfig) -> Self {
         Self {
             coordinator,
@@ -235,12 +257,12 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// See [`Coordinator::follow_retention`].
+    /// Passes new retention periods to the coordinator; see [`Coordinator::update_retention`].
     pub(super) fn follow_retention(&mut self, config: &CoordinatorConfig) {
         self.coordinator.follow_retention(config);
     }
 
-    /// Where the shard stands.
+    /// Returns the shard's lifecycle state.
     pub fn phase(&self) -> Phase {
         match self.role {
             Role::Follower => Phase::Follower,
@@ -250,47 +272,54 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// The state that the log gives, decisions whose append is under way included. `None` unless active.
+    /// Returns the durable state, including planned records that are not in the log yet. Returns `None` unless
+    /// the shard is active.
     pub fn durable(&self) -> Option<&C::Durable> {
         self.active().map(|active| &active.durable)
     }
 
-    /// The state that dies with the leadership. `None` unless active.
+    /// Returns the coordinator's in-memory state, which is lost with the leadership. Returns `None` unless the
+    /// shard is active.
     pub fn volatile(&self) -> Option<&C::Volatile> {
         self.active().map(|active| &active.volatile)
     }
 
-    /// Whether every decision is in the log, committed or not, and every marker of the log is replayed.
+    /// Returns whether the shard is active and its durable state matches the log: every planned record is
+    /// appended (committed or not), and every marker is replayed.
     pub fn is_settled(&self) -> bool {
         self.markers.is_empty() && self.active().is_some_and(|active| active.in_flight.is_none())
     }
 
-    /// The producer whose transaction an [`Effect::Append`] belongs to.
+    /// Returns the producer to whose transaction a [`ShardEffect::Append`] belongs, or `None` if the append is
+    /// not transactional.
     pub(crate) fn producer_of(&self, append: AppendId) -> Option<Producer> {
         self.active()?.transactional.get(&append).copied()
     }
 
-    /// Whether records of this producer are on their way into the log. Its marker must not overtake them.
+    /// Returns whether transactional records of the producer are queued or in flight. The producer's marker
+    /// must not be appended before those records.
     pub(crate) fn appends_for(&self, id: ProducerId) -> bool {
         self.active().is_some_and(|active| active.transactional.values().any(|producer| producer.id == id))
     }
 
-    /// Whether a marker of this producer is not replayed yet. Its next records must not overtake that.
+    /// Returns whether a marker of the producer has not been replayed yet. The producer's next records must
+    /// wait until it is.
     pub(crate) fn awaits_marker_of(&self, id: ProducerId) -> bool {
         self.markers.iter().any(|(.., producer)| producer.id == id)
     }
 
-    /// How many replies wait for the high watermark.
+    /// Returns the number of replies that wait for the high watermark to advance.
     pub fn held_len(&self) -> usize {
         self.active().map_or(0, |active| active.held.len())
     }
 
-    /// How many deadlines are armed.
+    /// Returns the number of armed timers.
     pub fn timers_len(&self) -> usize {
         self.active().map_or(0, |active| active.timers.len())
     }
 
-    /// As [`Coordinator::audit`]. The reload gets another time, so state that comes from the clock shows as a difference.
+    /// Calls [`Coordinator::audit`] with the volatile state that a reload would produce. The simulated reload
+    /// uses a different time, so any state derived from the clock shows up as a difference.
     pub(super) fn audit(&self) -> Result<(), String> {
         let Some(Active { durable, volatile, timers, .. }) = self.active() else { return Ok(()) };
         let now = Now { mono: Instant::ZERO, wall: Timestamp(0) };
@@ -306,7 +335,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
     }
 
     fn request(&mut self, now: Now, token: Token, request: C::Request, out: &mut Outbox<Effect<C>>) {
-        // OF-04: an answer from a half-read log tells a consumer that it has no offset
+        // OF-04: a reply from a partially loaded log could wrongly report that a consumer has no committed
+        // offset.
         let loaded = guard!(CoordinatorLoaded, matches!(self.role, Role::Active(_)));
         let mut plan = Plan { epoch: self.leads_in().unwrap_or(LeaderEpoch::NONE), ..Plan::default() };
         let error = match &mut self.role {
@@ -327,7 +357,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
         out.push(Effect::Reply { token, reply: C::refuse(request, error) });
     }
 
-    /// Replays, queues and arms what was planned, and answers what need not wait.
+    /// Executes a plan: updates the timers, replays and queues the records, and sends or defers the markers and
+    /// replies.
     fn carry_out(&mut self, now: Now, plan: Plan<C>, out: &mut Outbox<Effect<C>>) {
         let Role::Active(active) = &mut self.role else {
             unreachable!("only an active shard plans");
@@ -346,7 +377,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
         for record in &plan.records {
             let replayed = C::replay(&mut active.durable, Logged::Record(record, plan.producer));
-            assert_eq!(replayed, Ok(()), "a coordinator replays what it decided");
+            assert_eq!(replayed, Ok(()), "a coordinator can replay the records that it planned");
         }
         for records in split(plan.records, self.config.append_bytes_max) {
             self.append_last.0 += 1;
@@ -417,7 +448,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
         let Role::Loading { epoch, durable, .. } = std::mem::replace(&mut self.role, Role::Follower) else {
             unreachable!("matched above");
         };
-        // what was read counts as an append of its own: it may lie above the high watermark
+        // The loaded log counts as an append of its own, because its end may be above the high watermark.
         let committed = self.append_last;
         self.append_last.0 += 1;
         let mut plan = Plan { epoch, ..Plan::default() };
@@ -449,7 +480,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
 
     fn appended(&mut self, id: AppendId, end: Offset, out: &mut Outbox<Effect<C>>) {
         let Role::Active(active) = &mut self.role else { return };
-        // GC-04: an answer to an append of an earlier load says nothing about this state
+        // GC-04: the result of an append from before the last load does not apply to the current state.
         if !guard!(CoordinatorAppendCurrent, active.in_flight == Some(id)) {
             return;
         }
@@ -467,7 +498,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
             return;
         }
         let epoch = active.epoch;
-        // Clients pause between their tries. What a coordinator does by itself would follow each load at once, and fail again.
+        // Clients back off between retries, but an append that the coordinator initiates itself would follow
+        // each load immediately and fail again.
         let pauses = std::mem::replace(&mut self.is_refused, true) && active.held.is_empty();
         self.drop_state(append_error(error), ErrorCode::CoordinatorLoadInProgress, out);
         if pauses {
@@ -477,7 +509,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// Answers what the high watermark has passed.
+    /// Processes everything that the high watermark has committed: replays markers from the log, and releases
+    /// the marker decisions and replies that waited for a commit.
     fn commit(&mut self, out: &mut Outbox<Effect<C>>) {
         let Role::Active(active) = &mut self.role else { return };
         while let Some((id, end)) = active.appended.front()
@@ -490,7 +523,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
             *end <= planted!(MarkerApplied, self.high_watermark.plus(-1), self.high_watermark)
         }) {
             let replayed = C::replay(&mut active.durable, Logged::Marker(marker, producer));
-            assert_eq!(replayed, Ok(()), "a marker has nothing that could be malformed");
+            assert_eq!(replayed, Ok(()), "replaying a marker cannot fail");
         }
         while let Some((_, decision, partitions)) =
             active.decisions.pop_front_if(|(needs, ..)| *needs <= active.committed)
@@ -500,13 +533,13 @@ impl<C: Coordinator> CoordinatorShard<C> {
         while let Some(held) = active.held.front()
             && held.needs <= active.committed
         {
-            let held = active.held.pop_front().expect("the front was looked at");
+            let held = active.held.pop_front().expect("the queue is not empty");
             out.push(Effect::Reply { token: held.token, reply: held.reply });
         }
     }
 
-    /// Leaves the active role: replies that wait for records get one error, requests that wait inside the
-    /// volatile state another.
+    /// Resets the shard to the follower state. If it was active, deferred replies fail with `deferred_error`,
+    /// and requests that wait in the volatile state fail with `waiting_error`.
     fn drop_state(&mut self, held_error: ErrorCode, waiting_error: ErrorCode, out: &mut Outbox<Effect<C>>) {
         let Role::Active(active) = std::mem::replace(&mut self.role, Role::Follower) else { return };
         for held in active.held {
@@ -517,7 +550,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// The epoch of the replica beside it under which it leads, loaded or not.
+    /// Returns the leader epoch of the local replica, whether or not the log is loaded. Returns `None` if the
+    /// replica is not the leader.
     pub fn leads_in(&self) -> Option<LeaderEpoch> {
         match &self.role {
             Role::Follower => None,
@@ -528,7 +562,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
 }
 
 impl<C: Coordinator> Active<C> {
-    /// Asks for the next append, unless one is under way: as much of the queue as fits into one batch.
+    /// Requests the next append unless one is in flight. Merges as many queued non-transactional entries as fit
+    /// in one batch.
     fn append_next(&mut self, bytes_max: usize, out: &mut Outbox<Effect<C>>) {
         if self.in_flight.is_some() {
             return;
@@ -543,7 +578,7 @@ impl<C: Coordinator> Active<C> {
             {
                 break;
             }
-            let (next, more) = self.queue.pop_front().expect("the front was looked at");
+            let (next, more) = self.queue.pop_front().expect("the queue is not empty");
             records.extend(more);
             id = next;
         }
@@ -553,14 +588,16 @@ impl<C: Coordinator> Active<C> {
 }
 
 impl<C: Coordinator> CoordinatorShard<C> {
-    /// As [`Machine::handle_timeout`], but what is old expires by `ageing_time` ([`crate::ageing`]).
+    /// Handles expired deadlines like [`Machine::handle_timeout`], but expires old data by `ageing_time`
+    /// instead of the wall clock ([`crate::ageing`]).
     pub(super) fn time_out(&mut self, now: Now, ageing_time: Timestamp, out: &mut Outbox<Effect<C>>) {
         if let Role::Failed { epoch, retry_at } = self.role
             && retry_at <= now.mono
         {
             self.load(epoch, out);
         }
-        // a deadline that is armed again for right now has its turn at the next call
+        // The loop is bounded, so a timer that is re-armed for the current instant cannot make it spin; that
+        // timer waits for the next call.
         for _ in 0..self.timers_len() {
             let Role::Active(active) = &mut self.role else { break };
             let Some(timer) = active.timers.pop_due(now.mono) else { break };
@@ -572,8 +609,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
         while let Role::Active(active) = &mut self.role
             && active.held.front().is_some_and(|held| held.deadline <= now.mono)
         {
-            let held = active.held.pop_front().expect("the front was looked at");
-            // Kafka's REQUEST_TIMED_OUT of an append; the records may still be committed
+            let held = active.held.pop_front().expect("the queue is not empty");
+            // As in Kafka, the append counts as REQUEST_TIMED_OUT; the records may still be committed later.
             let reply = C::fail(held.reply, append_error(ErrorCode::RequestTimedOut));
             out.push(Effect::Reply { token: held.token, reply });
         }
@@ -620,20 +657,20 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
         let Role::Active(active) = &self.role else { return };
         active.timers.assert_invariants();
         assert!(active.committed <= active.replayed, "nothing is committed that was not decided");
-        assert!(active.queue.is_empty() || active.in_flight.is_some(), "decisions do not lie around");
-        assert!(active.held.iter().all(|held| held.needs > active.committed), "no reply is held for nothing");
-        assert!(active.held.iter().is_sorted_by_key(|held| held.needs), "replies leave in order");
-        assert!(active.appended.iter().is_sorted_by_key(|(_, end)| *end), "appends end in order");
+        assert!(active.queue.is_empty() || active.in_flight.is_some(), "queued records imply an append in flight");
+        assert!(active.held.iter().all(|held| held.needs > active.committed), "every deferred reply waits for an uncommitted append");
+        assert!(active.held.iter().is_sorted_by_key(|held| held.needs), "deferred replies are ordered by append");
+        assert!(active.appended.iter().is_sorted_by_key(|(_, end)| *end), "appends are ordered by end offset");
         assert!(
             active.appended.iter().all(|(_, end)| *end > self.high_watermark),
-            "commits are seen at once"
+            "committed appends are processed immediately"
         );
         self.coordinator.assert_invariants(&active.volatile, &active.durable);
     }
 }
 
-/// Cuts a plan's records into batches. Coordinators refuse what must be atomic and does not fit; what is cut is
-/// a long list of tombstones.
+/// Splits a plan's records into batches of at most `bytes_max` bytes. Coordinators reject requests whose
+/// records must be atomic and do not fit, so only long lists of tombstones are split.
 fn split(records: Vec<Record>, bytes_max: usize) -> Vec<Vec<Record>> {
     let mut batches: Vec<Vec<Record>> = Vec::new();
     let mut bytes = 0;
@@ -650,7 +687,8 @@ fn split(records: Vec<Record>, bytes_max: usize) -> Vec<Vec<Record>> {
     batches
 }
 
-/// What clients are told of a failed append, as Kafka translates it for all coordinator requests.
+/// Maps the error of a failed append to the error that clients receive, as Kafka does for all coordinator
+/// requests.
 fn append_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UnknownTopicOrPartition

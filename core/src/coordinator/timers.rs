@@ -1,13 +1,16 @@
-//! Deadlines by purpose. Each has a token, and an entry of the queue counts only while its token is the current one.
+//! The timers of a coordinator shard, with one deadline per timer key. Each armed timer has one queue entry,
+//! identified by a unique token.
 //!
-//! A later deadline for the same purpose, as after each heartbeat, leaves the queue alone: the old entry comes up,
-//! finds that it is early, and queues itself again.
+//! Moving a deadline later, as each heartbeat does, leaves the queue unchanged. When the old entry comes due,
+//! it is requeued at the new deadline.
 
 use std::time::Duration;
 
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
+/// The deadline of an armed timer, and the key `(queued_at, token)` of its queue entry. `queued_at` may be
+/// earlier than `deadline`.
 #[derive(Clone, Copy, Debug)]
 struct Armed {
     at: Instant,
@@ -15,7 +18,7 @@ struct Armed {
     queued_at: Instant,
 }
 
-/// The deadlines of one shard.
+/// The armed timers of one coordinator shard, ordered by deadline. `T` is the key that identifies a timer.
 #[derive(Debug)]
 pub(super) struct Timers<T> {
     armed: SortedMap<T, Armed>,
@@ -30,7 +33,7 @@ impl<T> Default for Timers<T> {
 }
 
 impl<T: Clone + Ord> Timers<T> {
-    /// Sets the deadline of a purpose, in place of the one it had.
+    /// Sets the deadline of `timer`, replacing its previous deadline.
     pub(super) fn arm(&mut self, timer: T, at: Instant) {
         if let Some(armed) = self.armed.get_mut(&timer)
             && armed.queued_at <= at
@@ -49,14 +52,14 @@ impl<T: Clone + Ord> Timers<T> {
         self.armed.values_mut().for_each(|armed| armed.at = armed.at + by);
     }
 
-    /// Forgets the deadline of a purpose, if it has one.
+    /// Cancels `timer`, if it is armed.
     pub(super) fn cancel(&mut self, timer: &T) {
         if let Some(armed) = self.armed.remove(timer) {
             self.queue.remove(&(armed.queued_at, armed.token));
         }
     }
 
-    /// Takes one purpose whose deadline has passed, the earliest first.
+    /// Removes and returns the next timer in the queue whose deadline has passed, or `None` if no timer is due.
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<T> {
         loop {
             let (&(queued_at, token), _) = self.queue.first_key_value()?;
@@ -64,8 +67,8 @@ impl<T: Clone + Ord> Timers<T> {
                 return None;
             }
             let (_, timer) = self.queue.pop_first()?;
-            let armed = self.armed.get_mut(&timer).expect("what is queued is armed: cancel removes both");
-            assert_eq!(armed.token, token, "one queue entry per purpose");
+            let armed = self.armed.get_mut(&timer).expect("every queued timer is armed: cancel removes both entries");
+            assert_eq!(armed.token, token, "one queue entry per timer");
             if armed.at > now {
                 armed.queued_at = armed.at;
                 self.queue.insert((armed.at, token), timer);
@@ -76,7 +79,8 @@ impl<T: Clone + Ord> Timers<T> {
         }
     }
 
-    /// When to look again. May be early.
+    /// Returns the instant at which to call `pop_due` next. It may be earlier than any actual deadline, because
+    /// a postponed timer is requeued lazily.
     pub(super) fn next(&self) -> Option<Instant> {
         self.queue.first_key_value().map(|((at, _), _)| *at)
     }
@@ -90,7 +94,7 @@ impl<T: Clone + Ord> Timers<T> {
     }
 
     pub(super) fn assert_invariants(&self) {
-        assert_eq!(self.armed.len(), self.queue.len(), "each purpose is queued once");
+        assert_eq!(self.armed.len(), self.queue.len(), "each timer is queued exactly once");
     }
 }
 
@@ -120,7 +124,7 @@ mod tests {
         let mut timers = Timers::default();
         timers.arm("a", at(10));
         timers.arm("a", at(30));
-        assert_eq!(timers.next(), Some(at(10)), "early is harmless");
+        assert_eq!(timers.next(), Some(at(10)), "an early wake-up is harmless");
         assert_eq!(timers.pop_due(at(10)), None);
         assert_eq!(timers.next(), Some(at(30)));
         assert_eq!(timers.pop_due(at(30)), Some("a"));

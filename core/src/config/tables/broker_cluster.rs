@@ -1,9 +1,10 @@
-//! Broker settings of replication, the controller and the quorum. Those of Apache Kafka 4.3.
+//! Definitions of the broker settings for replication, the controller and the metadata quorum, based on Apache
+//! Kafka 4.3.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Broker settings of replication, the controller and the quorum.
+    /// The definitions of the broker settings for replication, the controller and the metadata quorum.
     CLUSTER:
 
     "alter.log.dirs.replication.quota.window.num", Int, Some("11"),

@@ -1,9 +1,9 @@
-//! Broker settings of the group and share coordinators. Those of Apache Kafka 4.3.
+//! Definitions of the broker settings for the group and share coordinators, based on Apache Kafka 4.3.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Broker settings of the group and share coordinators.
+    /// The definitions of the broker settings for the group and share coordinators.
     GROUP_COORDINATOR:
 
     "errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("true"), Valid::Any, Medium, ReadOnly, Implemented,

@@ -1,10 +1,10 @@
-//! Broker settings of partition logs. Those of Apache Kafka 4.3.
+//! Definitions of the broker settings for partition logs, based on Apache Kafka 4.3.
 
 use crate::config::definition::{Valid, definitions};
 use crate::config::value::SEGMENT_BYTES_FLOOR;
 
 definitions! {
-    /// Broker settings of partition logs.
+    /// The definitions of the broker settings for partition logs.
     LOG:
 
     "compression.gzip.level", Int, Some("-1"), Valid::GzipLevel, Medium, ClusterWide, Implemented,

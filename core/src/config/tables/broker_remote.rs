@@ -1,9 +1,9 @@
-//! Broker settings of tiered storage. Those of Apache Kafka 4.3.
+//! Definitions of Apache Kafka 4.3's broker settings for tiered storage.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Broker settings of tiered storage.
+    /// The definitions of Kafka's broker settings for tiered storage.
     REMOTE:
 
     "follower.fetch.last.tiered.offset.enable", Boolean, Some("false"),

@@ -1,9 +1,9 @@
-//! Broker settings of security. Those of Apache Kafka 4.3.
+//! Definitions of the broker settings for TLS, authentication and authorization, based on Apache Kafka 4.3.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Broker settings of security.
+    /// The definitions of the broker settings for TLS, authentication and authorization.
     SECURITY:
 
     "allow.everyone.if.no.acl.found", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,

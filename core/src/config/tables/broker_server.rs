@@ -1,9 +1,10 @@
-//! Broker settings of the server: sockets, topics, quotas and metrics. Those of Apache Kafka 4.3.
+//! Definitions of the general broker settings for sockets, topics, quotas and metrics, based on Apache Kafka
+//! 4.3.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Broker settings of the server: sockets, topics, quotas and metrics.
+    /// The definitions of the general broker settings for sockets, topics, quotas and metrics.
     SERVER:
 
     "advertised.listeners", List, None, Valid::Any, High, ReadOnly, Implemented,

@@ -1,9 +1,10 @@
-//! Our own broker settings of tiering and backups, and the names that Aiven's plug-in for Kafka has for some of them.
+//! Definitions of Highwater's own broker settings for tiered storage and backups, and of the equivalent
+//! settings of Aiven's Kafka plug-in.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Which object store a cluster has, and how it uses it.
+    /// The definitions of the broker settings that select the cluster's object store and control its use.
     TIERING:
 
     "highwater.tiering.access.key.id", String, None, Valid::Any, High, ClusterWide, Implemented,

@@ -1,9 +1,9 @@
-//! Broker settings of the transaction coordinator. Those of Apache Kafka 4.3.
+//! Definitions of the broker settings for the transaction coordinator, based on Apache Kafka 4.3.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Broker settings of the transaction coordinator.
+    /// The definitions of the broker settings for the transaction coordinator.
     TRANSACTION:
 
     "add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100"),

@@ -1,9 +1,9 @@
-//! The settings of a subscription of clients' metrics (KIP-714). Those of Apache Kafka 4.3.
+//! Definitions of Apache Kafka 4.3's settings for client metrics subscriptions (KIP-714).
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Every setting a subscription can have.
+    /// The definitions of all settings of a client metrics subscription.
     CLIENT_METRICS:
 
     "interval.ms", Int, Some("300000"), Valid::Between(100, 3_600_000), Medium, ClusterWide, Accepted,

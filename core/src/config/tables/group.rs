@@ -1,10 +1,10 @@
-//! The settings of a group (KIP-848, KIP-932, KIP-1071). Those of Apache Kafka 4.3, 4.4's dead letters (KIP-1191),
-//! and a few of our own.
+//! Definitions of the group settings (KIP-848, KIP-932, KIP-1071): Apache Kafka 4.3's settings, Kafka 4.4's
+//! dead-letter settings (KIP-1191), and a few of Highwater's own.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Every setting a group can have.
+    /// The definitions of all group settings.
     GROUP:
 
     "consumer.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,

@@ -1,12 +1,12 @@
-//! The settings of Apache Kafka 4.3 and a few of our own, as data.
+//! The definitions of Apache Kafka 4.3's settings and of Highwater's own, as tables.
 //!
-//! Names, types and ranges are Kafka's, and so are the defaults, with four kinds of exceptions: where Kafka's default
-//! names a Java class, is missing, lies outside the working directory, or was measured to be slow
-//! (`socket.receive.buffer.bytes` must hold the requests that a producer has in flight; a larger
-//! `socket.send.buffer.bytes` sends a fetch in fewer turns).
+//! Names, types and ranges are Kafka's. So are the defaults, except where Kafka's default names a Java class,
+//! is missing, is outside the working directory, or was measured to be slow (`socket.receive.buffer.bytes` must
+//! fit a producer's in-flight requests, and a larger `socket.send.buffer.bytes` sends a fetch response in fewer
+//! writes).
 //!
-//! The descriptions are our own. One says what the setting does in this broker, in which unit, and when to change it. For
-//! a setting without effect here it says what Kafka uses it for.
+//! The descriptions are Highwater's own. Each states the setting's effect in this broker, its unit, and when to
+//! change it. For a setting that has no effect in this broker, the description states its purpose in Kafka.
 
 mod broker_cluster;
 mod broker_group_coordinator;
@@ -22,16 +22,16 @@ mod topic;
 
 use super::Definition;
 
-/// The settings of a topic.
+/// The definition tables of topic settings.
 pub(super) const TOPIC: &[&[Definition]] = &[topic::TOPIC];
 
-/// The settings of a group.
+/// The definition tables of group settings.
 pub(super) const GROUP: &[&[Definition]] = &[group::GROUP];
 
-/// The settings of a subscription of clients' metrics.
+/// The definition tables of the settings of client metrics subscriptions.
 pub(super) const CLIENT_METRICS: &[&[Definition]] = &[client_metrics::CLIENT_METRICS];
 
-/// The settings of a broker, by area.
+/// The definition tables of broker settings, one table per area.
 pub(super) const BROKER: &[&[Definition]] = &[
     broker_server::SERVER,
     broker_log::LOG,

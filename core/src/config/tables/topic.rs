@@ -1,9 +1,9 @@
-//! The settings of a topic. Names, types, defaults and ranges are those of Apache Kafka 4.3.
+//! Definitions of the topic settings. Names, types, defaults and ranges follow Apache Kafka 4.3.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Every setting a topic can have.
+    /// The definitions of all topic settings.
     TOPIC:
 
     "cleanup.policy", List, Some("delete"),
