@@ -1,18 +1,19 @@
-//! How much of an answer each partition can fill (KIP-74).
+//! Divides the size limit of a fetch response among its partitions (KIP-74).
 
-/// What one partition's read may return.
+/// The size limit for reading one partition in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadLimit {
-    /// Whole batches up to this many bytes.
+    /// The maximum number of bytes to return. Only complete batches are returned.
     pub bytes_max: usize,
-    /// The first batch is returned even if it is larger, lest the consumer never gets past it.
+    /// Whether to return the first batch even if it exceeds `bytes_max`, so that the consumer can make
+    /// progress.
     pub at_least_one_batch: bool,
 }
 
-/// The bytes that are left of a response.
+/// The remaining capacity of a fetch response, in bytes.
 ///
-/// Only the first partition that has anything may exceed the limits, with one batch. Fairness is a matter of the
-/// order: partitions that were given something go to the end of it, see [`super::FetchSet`].
+/// Only the first partition that has records may exceed the limits, and only with one batch. Fairness comes
+/// from the read order: partitions that returned records move to its end, see [`super::FetchSet`].
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     left: usize,
@@ -20,25 +21,25 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// `max_bytes` of the request, or the broker's `fetch.max.bytes` if that is less.
+    /// Creates a budget of the request's `max_bytes` or the broker's `fetch.max.bytes`, whichever is smaller.
     pub fn new(request_bytes_max: i32, broker_bytes_max: usize) -> Self {
         let request_bytes_max = usize::try_from(request_bytes_max).unwrap_or(0);
         Self { left: request_bytes_max.min(broker_bytes_max), is_untouched: true }
     }
 
-    /// What the next partition may return, given its `partition_max_bytes`.
+    /// Returns the read limit for the next partition, given its `partition_max_bytes`.
     pub fn limit(&self, partition_bytes_max: i32) -> ReadLimit {
         let partition_bytes_max = usize::try_from(partition_bytes_max).unwrap_or(0);
         ReadLimit { bytes_max: partition_bytes_max.min(self.left), at_least_one_batch: self.is_untouched }
     }
 
-    /// Takes what a partition did return.
+    /// Deducts the bytes that a partition returned from the budget.
     pub fn spend(&mut self, bytes: usize) {
         self.left = self.left.saturating_sub(bytes);
         self.is_untouched &= bytes == 0;
     }
 
-    /// Whether no further partition can return anything.
+    /// Whether the budget is exhausted, so that no further partition can return records.
     pub const fn is_spent(&self) -> bool {
         self.left == 0 && !self.is_untouched
     }
@@ -56,7 +57,7 @@ mod tests {
         assert_eq!(
             budget.limit(50),
             ReadLimit { bytes_max: 50, at_least_one_batch: true },
-            "nothing was there"
+            "an empty read does not use the exception for the first batch"
         );
         budget.spend(70);
         assert_eq!(budget.limit(50), ReadLimit { bytes_max: 30, at_least_one_batch: false });
@@ -75,6 +76,6 @@ mod tests {
     #[test]
     fn odd_limits_are_none() {
         assert_eq!(Budget::new(-1, 1000).limit(-1), ReadLimit { bytes_max: 0, at_least_one_batch: true });
-        assert_eq!(Budget::new(i32::MAX, 1000).limit(i32::MAX).bytes_max, 1000, "the broker's limit holds");
+        assert_eq!(Budget::new(i32::MAX, 1000).limit(i32::MAX).bytes_max, 1000, "the broker's limit applies");
     }
 }

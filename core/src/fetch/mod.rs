@@ -1,19 +1,23 @@
-//! Fetches that wait for records, and sessions that remember what a consumer reads.
+//! Building blocks for fetches that wait for records, and for incremental fetch sessions (KIP-227).
 //!
-//! A consumer may read thousands of partitions of which few have new records. So the broker remembers them in a
-//! session (KIP-227) and puts a watch on each idle one ([`Watches`]). It reads a partition again only after its watch
-//! has fired, or when the client names it. A session with 10,000 idle partitions costs nothing.
+//! A consumer may read thousands of partitions, of which few have new records. The broker therefore caches the
+//! partitions in a session and registers a watch on each idle partition ([`PartitionWatches`]). It reads a
+//! partition again only after its watch has fired or the client names it, so a session with 10,000 idle
+//! partitions costs no reads.
 //!
-//! ```text
-//!  Sessions::begin --> take_dirty --> for each: Replica::fetch_bounds, read within Budget --> FetchWait::read
-//!        not due yet: arm --> Input::Watch ... Effect::Wake --> wake --> take_dirty again
-//!        due: answer (what the session has not told yet) --> response
-//! ```
+//! A [`FetchSet`] contains the partitions of one fetch or one session. [`crate::cell::FetchCell`] runs a fetch
+//! in these steps:
 //!
-//! A [`FetchSet`] holds the partitions of one fetch or of one session. [`crate::cell::FetchCell`] takes these steps.
+//! - `FetchSessionCache::start_fetch` finds or creates the set.
+//! - `FetchSet::take_dirty` returns the partitions to read. Each is read within its `Replica::fetch_bounds` and
+//!   the [`FetchBudget`], and counted by `FetchWait::record_bytes`.
+//! - If the fetch is not due yet, `FetchSet::arm` reports which partitions need a watch. When a watch fires,
+//!   `FetchSet::wake` marks its partition dirty, and the read step repeats.
+//! - Once the fetch is due, `FetchSet::record_result` selects the partitions that have something new for the
+//!   response.
 //!
-//! This module does not decide what a consumer may read ([`crate::replica::Replica::fetch_bounds`]), and it does not
-//! read the log.
+//! This module neither decides what a consumer may read ([`crate::replica::Replica::fetch_bounds`]) nor reads
+//! the log.
 
 mod budget;
 mod session;

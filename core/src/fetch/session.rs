@@ -1,4 +1,5 @@
-//! Fetch sessions: the broker remembers what a consumer reads, so that a fetch names only what changed (KIP-227).
+//! Incremental fetch sessions (KIP-227). The broker caches the partitions that a consumer reads, so that each
+//! fetch request lists only the changes.
 
 use super::set::{FetchPartition, FetchSet, Slot, TopicKey};
 use crate::error_code::ErrorCode;
@@ -9,88 +10,91 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use std::time::Duration;
 
-/// A session's id; positive.
+/// The id of a fetch session. Always positive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId(pub i32);
 
-/// The epoch of a request that wants a new session.
+/// The session epoch in a fetch request that creates a new session.
 const INITIAL_EPOCH: i32 = 0;
-/// The epoch of a request that wants none, and closes the one it names.
+/// The session epoch in a fetch request that uses no session, and closes the session that it names.
 const FINAL_EPOCH: i32 = -1;
 
-/// What a fetch request says of its session.
+/// The session fields of a fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionRequest {
-    /// The session's id; 0 for none.
+    /// The fetch session's id; 0 for no session.
     pub session_id: i32,
     pub epoch: i32,
-    /// Whether the request names topics by id. A session never changes that.
+    /// Whether the request identifies topics by id. This must not change within a session.
     pub uses_topic_ids: bool,
 }
 
 impl SessionRequest {
-    /// Whether the request neither names a session nor wants one.
+    /// Whether the request neither names a session nor asks to create one.
     pub(crate) const fn is_sessionless(&self) -> bool {
         self.session_id == 0 && self.epoch == FINAL_EPOCH
     }
 }
 
-/// A fetch that may go on.
+/// A fetch request that passed the session checks, with the location of its partitions.
 #[derive(Debug)]
 pub enum Begun {
-    /// Without a session: the set lives as long as the fetch, and the answer has session id 0.
+    /// A fetch without a session. The set lives only as long as the fetch, and the response has session id 0.
     Sessionless(FetchSet),
-    /// In a session: the set is [`Sessions::set`].
+    /// A fetch in a session. [`FetchSessionCache::set_mut`] returns its partitions.
     Session {
-        /// The id for the answer.
+        /// The session id to send in the response.
         id: SessionId,
-        /// The epoch that the session must still have when the fetch is answered.
+        /// The epoch that the session must still have when the response is sent.
         epoch: i32,
-        /// Whether the answer lists all partitions (a new session) or those with news only.
+        /// Whether the response lists all partitions (for a new session) instead of only those with changes.
         is_full: bool,
     },
 }
 
-/// A watch that no one waits for any longer; the shell removes it from its replica.
+/// A watch that its fetch session no longer needs. The shell removes it from the partition's replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Released {
-    /// Whose partition.
+    /// The topic of the watched partition.
     pub topic: TopicKey,
-    /// Which one.
+    /// The index of the watched partition.
     pub partition: PartitionIndex,
-    /// The session that set the watch.
+    /// The fetch session that registered the watch.
     pub session: SessionId,
-    /// For which of its slots.
+    /// The watched partition's slot in the session's fetch set.
     pub slot: Slot,
 }
 
-/// What a fetch changes of its session.
+/// The changes that an incremental fetch request makes to its session: the new epoch, and the updated and
+/// forgotten partitions.
 #[derive(Debug)]
 pub struct SessionChanges<'a> {
-    /// Which session.
+    /// The id of the session to change.
     pub id: SessionId,
-    /// Its epoch from now on.
+    /// The session's epoch after this request.
     pub epoch: i32,
     partitions: Vec<FetchPartition>,
     forgotten: &'a [(TopicKey, PartitionIndex)],
 }
 
-/// The partitions of a session, as [`Sessions`] keeps them: the set itself, or the way to a cell around it.
+/// The partitions of a session as stored by [`FetchSessionCache`]: either a [`FetchSet`] itself, or a handle to
+/// a cell that owns the set.
 pub trait SessionSet {
-    /// What names a watch that is to be removed.
+    /// Identifies a watch that the caller must remove from its replica.
     type Released;
 
-    /// Those of a new session.
+    /// Creates the partition storage of a new session from its fetch set and first epoch.
     fn open(set: FetchSet, epoch: i32) -> Self;
 
-    /// Begins the session's next fetch. How many partitions it has then.
+    /// Applies `changes` to start the session's next fetch, and returns the new partition count. Pushes the
+    /// watches of forgotten partitions onto `released`.
     fn resume(
         &mut self,
         changes: SessionChanges<'_>,
         released: &mut Vec<Self::Released>,
     ) -> Result<usize, ErrorCode>;
 
-    /// The session is over.
+    /// Closes the session, and pushes its remaining watches onto `released`.
     fn close(self, id: SessionId, released: &mut Vec<Self::Released>);
 }
 
@@ -136,30 +140,30 @@ impl SessionSet for FetchSet {
 #[derive(Debug)]
 struct Session<S> {
     set: S,
-    /// How many partitions the set has.
+    /// The number of partitions in the session.
     size: usize,
     epoch: i32,
     uses_topic_ids: bool,
     last_used: Instant,
 }
 
-/// The limits of [`Sessions`].
+/// The size limit and eviction timeout of a [`FetchSessionCache`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionsLimits {
-    /// `max.incremental.fetch.session.cache.slots`.
+    /// The maximum number of cached fetch sessions (`max.incremental.fetch.session.cache.slots`).
     pub sessions_max: usize,
-    /// A session unused for this long gives way to any new one.
+    /// The idle time after which any new session may evict a session from a full cache.
     pub idle_max: Duration,
 }
 
 impl Default for SessionsLimits {
-    /// Kafka's defaults.
+    /// Returns Kafka's default limits.
     fn default() -> Self {
         Self { sessions_max: 1000, idle_max: Duration::from_secs(120) }
     }
 }
 
-/// All sessions of a broker, or of one shard of its connections.
+/// The fetch sessions of a broker, or of one shard of its connections.
 #[derive(Debug)]
 pub struct Sessions<S = FetchSet> {
     limits: SessionsLimits,
@@ -170,7 +174,8 @@ pub struct Sessions<S = FetchSet> {
 }
 
 impl<S: SessionSet> Sessions<S> {
-    /// No sessions. Ids follow from the seed, which should differ from start to start.
+    /// Creates an empty session cache. Session ids are generated from `seed`, which should differ on every
+    /// start.
     pub const fn new(limits: SessionsLimits, seed: u64) -> Self {
         Self {
             limits,
@@ -181,22 +186,23 @@ impl<S: SessionSet> Sessions<S> {
         }
     }
 
-    /// How many sessions there are.
+    /// Returns the number of cached sessions.
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there are none.
+    /// Whether the cache contains no sessions.
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// How many partitions all sessions have together.
+    /// Returns the total number of partitions in all sessions.
     pub fn partitions(&self) -> usize {
         self.by_size.iter().map(|(size, _)| size).sum()
     }
 
-    /// Starts a fetch. Watches that end with a session or a forgotten partition are pushed on `released`.
+    /// Starts a fetch, and creates, updates or closes its session as `request` specifies. Pushes the watches of
+    /// closed sessions and forgotten partitions onto `released`.
     pub fn begin(
         &mut self,
         now: Instant,
@@ -222,7 +228,8 @@ impl<S: SessionSet> Sessions<S> {
         }
     }
 
-    /// The partitions of a session, if it is still at `epoch`. If not, the fetch is answered with the error.
+    /// Returns the partitions of a session if the session exists and is still at `epoch`. Otherwise returns the
+    /// error for the fetch response.
     pub fn set(&mut self, id: SessionId, epoch: i32) -> Result<&mut S, ErrorCode> {
         let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if guard!(FetchSessionEpoch, session.epoch == epoch) {
@@ -283,14 +290,16 @@ impl<S: SessionSet> Sessions<S> {
         Ok(Begun::Session { id, epoch, is_full: false })
     }
 
-    /// Evicts the session that is idle longest, if it is so for too long, else the smallest if the new one is
-    /// larger: the larger a session is, the more it saves.
+    /// Frees a cache slot for a new session of `size` partitions if the cache is full, and returns whether a
+    /// slot is available. Evicts the least recently used session if it has been idle for longer than
+    /// `idle_max`. Otherwise evicts the smallest session if the new session is larger, because larger sessions
+    /// save more work.
     fn make_room(&mut self, now: Instant, size: usize, released: &mut Vec<S::Released>) -> bool {
         if self.sessions.len() < self.limits.sessions_max {
             return true;
         }
         let Some((used, oldest)) = self.by_use.first().copied() else {
-            return false; // sessions are switched off
+            return false; // Sessions are disabled.
         };
         let evicted = if now.since(used) > self.limits.idle_max {
             Some(oldest)
@@ -310,7 +319,7 @@ impl<S: SessionSet> Sessions<S> {
         session.set.close(id, released);
     }
 
-    /// A positive id that is free.
+    /// Generates a random positive session id that is not in use.
     fn next_id(&mut self) -> SessionId {
         loop {
             let id = SessionId((self.ids.next_u64() >> 33) as i32);
@@ -322,27 +331,28 @@ impl<S: SessionSet> Sessions<S> {
 }
 
 impl Sessions {
-    /// Takes the firing of a watch. A session that is no longer there is no matter.
+    /// Marks a session's partition as dirty after its watch fired. Does nothing if the session no longer
+    /// exists.
     pub fn wake(&mut self, id: SessionId, slot: Slot) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.set.wake(slot);
         }
     }
 
-    /// Panics if the lists contradict each other.
+    /// Panics if the eviction indexes are inconsistent with the sessions.
     pub fn assert_invariants(&self) {
-        assert!(self.sessions.len() <= self.limits.sessions_max, "no more sessions than allowed");
-        assert_eq!(self.by_use.len(), self.sessions.len(), "each session has a time of use");
-        assert_eq!(self.by_size.len(), self.sessions.len(), "each session has a size");
+        assert!(self.sessions.len() <= self.limits.sessions_max, "the cache exceeds its session limit");
+        assert_eq!(self.by_use.len(), self.sessions.len(), "every session must be indexed by last use");
+        assert_eq!(self.by_size.len(), self.sessions.len(), "every session must be indexed by size");
         for (id, session) in &self.sessions {
-            assert!(self.by_use.contains(&(session.last_used, *id)), "{id:?} is listed by use");
-            assert!(self.by_size.contains(&(session.set.len(), *id)), "{id:?} is listed by size");
+            assert!(self.by_use.contains(&(session.last_used, *id)), "{id:?} is missing from the last-use index");
+            assert!(self.by_size.contains(&(session.set.len(), *id)), "{id:?} is missing from the size index");
             session.set.assert_invariants();
         }
     }
 }
 
-/// Epochs count up and wrap to 1.
+/// Returns the next session epoch, wrapping from `i32::MAX` to 1.
 const fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }
@@ -423,7 +433,7 @@ mod tests {
         assert_eq!(partitions(&work), [0, 1, 2]);
         for (slot, _) in &work {
             assert!(set.arm(*slot));
-            assert!(set.answer(*slot, quiet(5)), "the first answer tells the ends");
+            assert!(set.answer(*slot, quiet(5)), "the first response reports the offsets");
         }
         let Ok(Begun::Session { epoch, is_full: false, .. }) = begin(&mut s, at(1), request(id.0, 1), [])
         else {
@@ -434,9 +444,9 @@ mod tests {
         let set = s.set(id, epoch).unwrap();
         assert_eq!(partitions(&set.take_dirty()), [1]);
         assert!(set.arm(work[1].0), "a watch that fired is set again");
-        assert!(!set.arm(work[0].0), "the others still stand");
+        assert!(!set.arm(work[0].0), "the other watches are still set");
         assert!(set.answer(work[1].0, Answer { bytes: 100, ..quiet(6) }));
-        assert_eq!(partitions(&set.take_dirty()), [1], "until the client moves on, it is told again");
+        assert_eq!(partitions(&set.take_dirty()), [1], "the records are sent again until the client advances");
     }
 
     #[test]
@@ -449,8 +459,8 @@ mod tests {
         assert!(set.answer(slot, Answer { log_start: Offset(2), ..quiet(6) }), "a new log start");
         let error = Answer { is_urgent: true, log_start: Offset(2), ..quiet(6) };
         assert!(set.answer(slot, error));
-        assert!(set.answer(slot, error), "an error is told every time");
-        assert!(set.answer(slot, Answer { log_start: Offset(2), ..quiet(6) }), "and its end, too");
+        assert!(set.answer(slot, error), "an error is reported every time");
+        assert!(set.answer(slot, Answer { log_start: Offset(2), ..quiet(6) }), "the recovery from an error is reported");
     }
 
     #[test]
@@ -465,13 +475,13 @@ mod tests {
         set.answer(work[3].0, quiet(1));
         set.update(want(0, 7)).unwrap();
         set.assert_invariants();
-        assert_eq!(partitions(&set.take_dirty()), [2, 0, 1], "cut off first, fed last, idle not at all");
+        assert_eq!(partitions(&set.take_dirty()), [2, 0, 1], "skipped partitions are read first, served partitions last, idle partitions not at all");
         set.answer(work[0].0, fed);
         set.begin();
         assert_eq!(
             partitions(&set.take_dirty()),
             [2, 1, 0],
-            "who was fed longest ago before who was just fed"
+            "the least recently served partition is read first"
         );
         set.assert_invariants();
     }
@@ -483,7 +493,7 @@ mod tests {
         assert!(set.arm(work[1].0));
         set.answer(work[0].0, quiet(5));
         set.answer(work[1].0, quiet(5));
-        assert_eq!(partitions(&set.take_dirty()), [0], "else its news would be lost");
+        assert_eq!(partitions(&set.take_dirty()), [0], "otherwise its new records would be missed");
         set.wake(work[1].0);
         set.assert_invariants();
         assert_eq!(partitions(&set.take_dirty()), [1]);
@@ -511,12 +521,12 @@ mod tests {
         assert_eq!(
             s.set(id, 1).map(|_| ()),
             Err(ErrorCode::InvalidFetchSessionEpoch),
-            "a newer fetch is under way"
+            "a newer fetch is in flight"
         );
         assert_eq!(
             outcome(&mut s, request(id.0, 1)),
             Err(ErrorCode::InvalidFetchSessionEpoch),
-            "each epoch once"
+            "each epoch is accepted only once"
         );
         assert_eq!(next_epoch(i32::MAX), 1);
     }
@@ -531,7 +541,7 @@ mod tests {
         let mut released = Vec::new();
         s.begin(at(0), request(id.0, 1), vec![], &[(key(), PartitionIndex(0))], &mut released).unwrap();
         let gone = Released { topic: key(), partition: PartitionIndex(0), session: id, slot: work[0].0 };
-        assert_eq!(released, [gone], "its watch goes with it");
+        assert_eq!(released, [gone], "the forgotten partition's watch is released");
         let last =
             s.begin(at(0), request(id.0, 2), vec![], &[(key(), PartitionIndex(1))], &mut released).unwrap();
         assert!(matches!(last, Begun::Sessionless(set) if set.is_empty()));

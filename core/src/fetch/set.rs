@@ -1,67 +1,76 @@
-//! The partitions of a fetch: in which order they are read, and which have news.
+//! The partitions of a fetch or fetch session: tracks which partitions need to be read, in what order, and
+//! which belong in the response.
 
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::sorted::{SortedMap, SortedSet};
 use std::sync::Arc;
 
-/// How many partitions a session may gather.
+/// The maximum number of partitions in one fetch or fetch session.
 pub const PARTITIONS_MAX: usize = 100_000;
 
-/// A topic as the client names it: by id from version 13 on, by name before (KIP-516).
+/// A topic as a fetch request identifies it: by id from Fetch version 13, and by name in earlier versions
+/// (KIP-516).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKey {
-    /// By its id.
+    /// A topic identified by its id.
     Id(TopicId),
-    /// By its name.
+    /// A topic identified by its name.
     Name(Arc<str>),
 }
 
-/// A partition's place in its set. Places are given anew when a partition is forgotten.
+/// A partition's index in its [`FetchSet`]. The slot of a forgotten partition is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot(pub u32);
 
-/// What a client wants of one partition.
+/// The parameters of a fetch request for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// Whose partition.
+    /// The topic of the partition to fetch.
     pub topic: TopicKey,
-    /// Which one.
+    /// The index of the partition to fetch.
     pub partition: PartitionIndex,
-    /// From where on.
+    /// The offset from which to read.
     pub fetch_offset: Offset,
-    /// The leader epoch that the client believes in.
+    /// The partition's current leader epoch according to the client; `None` if the client sent none.
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// The epoch of the last record it has.
+    /// The leader epoch of the last record that the client fetched, for detecting divergence.
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// A follower's log start; −1 of a consumer.
+    /// The log start offset of a fetching follower; -1 for a consumer.
     pub log_start_offset: Offset,
-    /// How much at most.
+    /// The maximum number of bytes to return for this partition.
     pub partition_bytes_max: i32,
 }
 
-/// What a partition has to tell.
+/// A summary of the result of reading one partition, from which a [`FetchSet`] decides whether the partition
+/// belongs in the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Bytes of records in the response.
+    /// The number of record bytes that the response contains for the partition.
     pub bytes: usize,
-    /// Whether there were more records, which the response has no room for.
+    /// Whether the partition has records that were left out of the response, for example because the response
+    /// is full.
     pub is_cut: bool,
-    /// An error or a divergence.
+    /// Whether the partition has an error or a log divergence, which must be reported immediately.
     pub is_urgent: bool,
-    /// The high watermark in the response.
+    /// The partition's high watermark, as sent in the response.
     pub high_watermark: Offset,
-    /// The log start in the response.
+    /// The partition's log start offset, as sent in the response.
     pub log_start: Offset,
 }
 
+/// Whether a partition in a [`FetchSet`] needs to be read.
+///
+/// A partition starts `Dirty`. `take_dirty` makes it `Taken`, and `record_result` makes it `Clean` or `Dirty`.
+/// A fired watch or an update from the client makes it `Dirty` from any state, and a new fetch makes a `Taken`
+/// partition `Dirty` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mark {
-    /// Nothing new since it was last answered.
+    /// The partition has not changed since its last result was recorded.
     Clean,
-    /// Waits to be read.
+    /// The partition needs to be read.
     Dirty,
-    /// Being read for a fetch that is not answered yet.
+    /// The partition is being read for a fetch whose response is not built yet.
     Taken,
 }
 
@@ -71,31 +80,34 @@ struct Entry {
     mark: Mark,
     /// Whether a watch is set on the partition.
     is_armed: bool,
-    /// What the client was told last; −1 if nothing.
+    /// The high watermark last sent to the client; -1 if none was sent or the last result was an error.
     told_high_watermark: Offset,
     told_log_start: Offset,
-    /// Which of the set's answers with records was this partition's last; 0 for none.
+    /// The value of the set's `served_count` when this partition last returned records; 0 if it never has.
     fed_at: u64,
 }
 
-/// The partitions of one fetch, or of one session over many fetches.
+/// The partitions of one fetch, or of one session across many fetches.
 ///
-/// Group: [`FetchSet::update`] and [`FetchSet::forget`] do what the client says; [`FetchSet::take_dirty`],
-/// [`FetchSet::arm`] and [`FetchSet::wake`] are for reading; [`FetchSet::answer`] for the response.
+/// [`FetchSet::update`] and [`FetchSet::forget`] apply the client's changes. [`FetchSet::take_dirty`],
+/// [`FetchSet::arm`] and [`FetchSet::wake`] schedule the reads. [`FetchSet::record_result`] decides what the
+/// response contains.
 #[derive(Clone, Debug, Default)]
 pub struct FetchSet {
     entries: Vec<Option<Entry>>,
     free: Vec<Slot>,
     index: SortedMap<(TopicKey, PartitionIndex), Slot>,
-    /// In reading order: first who was never given records, then who was fed longest ago.
+    /// The partitions that need to be read, in read order: first those that never returned records, then the
+    /// least recently served.
     dirty: SortedSet<(u64, Slot)>,
     taken: SortedSet<Slot>,
-    /// Counts answers with records.
+    /// The number of partition results that contained records. Serves as the logical clock for the read order.
     meals: u64,
 }
 
 impl FetchSet {
-    /// A set of these partitions, all dirty. A partition named twice counts as it was named last.
+    /// Creates a set in which all `partitions` are dirty. If a partition appears twice, the last entry wins.
+    /// Fails with `InvalidRequest` beyond [`PARTITIONS_MAX`] partitions.
     pub fn new(partitions: impl IntoIterator<Item = FetchPartition>) -> Result<Self, ErrorCode> {
         let mut set = Self::default();
         for partition in partitions {
@@ -104,17 +116,17 @@ impl FetchSet {
         Ok(set)
     }
 
-    /// How many partitions there are.
+    /// Returns the number of partitions in the set.
     pub fn len(&self) -> usize {
         self.index.len()
     }
 
-    /// Whether there are none.
+    /// Whether the set contains no partitions.
     pub fn is_empty(&self) -> bool {
         self.index.is_empty()
     }
 
-    /// Adds a partition or changes what is wanted of it. It is read next time.
+    /// Adds a partition or replaces its fetch parameters, and marks it dirty.
     pub(crate) fn update(&mut self, partition: FetchPartition) -> Result<Slot, ErrorCode> {
         let key = (partition.topic.clone(), partition.partition);
         if let Some(slot) = self.index.get(&key).copied() {
@@ -127,7 +139,7 @@ impl FetchSet {
         }
         let slot = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);
-            Slot(u32::try_from(self.entries.len() - 1).expect("a set has at most PARTITIONS_MAX places"))
+            Slot(u32::try_from(self.entries.len() - 1).expect("a set has at most PARTITIONS_MAX slots"))
         });
         self.entries[slot.0 as usize] = Some(Entry {
             partition,
@@ -142,7 +154,7 @@ impl FetchSet {
         Ok(slot)
     }
 
-    /// Removes a partition; says where it was if a watch is set on it, which is then to be removed, too.
+    /// Removes a partition from the set. Returns its slot if it has a watch, which the caller must then remove.
     pub fn forget(&mut self, topic: &TopicKey, partition: PartitionIndex) -> Option<Slot> {
         let slot = self.index.remove(&(topic.clone(), partition))?;
         let entry = self.entries[slot.0 as usize].take().expect("an indexed slot has an entry");
@@ -152,7 +164,8 @@ impl FetchSet {
         entry.is_armed.then_some(slot)
     }
 
-    /// Starts a fetch: what an earlier one took and did not answer is dirty again.
+    /// Prepares the set for a new fetch: marks as dirty the partitions that an earlier fetch took without
+    /// recording a result.
     pub(super) fn begin(&mut self) {
         for slot in std::mem::take(&mut self.taken) {
             let entry = self.entry_mut(slot);
@@ -167,18 +180,20 @@ impl FetchSet {
         self.entries.get(slot.0 as usize).and_then(Option::as_ref).is_some_and(|entry| entry.is_armed)
     }
 
-    /// What was taken and not answered is dirty again.
+    /// Marks as dirty all partitions that were taken but have no recorded result.
     pub fn restart(&mut self) {
         self.begin();
     }
 
-    /// The high watermark and log start that the client was told last, −1 if it was told none.
+    /// Returns the high watermark and log start offset last sent to the client, each -1 if none was sent.
+    /// Returns `None` for an unused slot.
     pub fn told(&self, slot: Slot) -> Option<(Offset, Offset)> {
         let entry = self.entries.get(slot.0 as usize)?.as_ref()?;
         Some((entry.told_high_watermark, entry.told_log_start))
     }
 
-    /// The partitions worth reading, in fair order. Each is to be answered, or taken again by a later fetch.
+    /// Takes the partitions that need to be read, in fair order. Each needs a call to
+    /// [`FetchSet::record_result`], or a later fetch takes it again.
     pub fn take_dirty(&mut self) -> Vec<(Slot, FetchPartition)> {
         let mut work = Vec::with_capacity(self.dirty.len());
         for (_, slot) in std::mem::take(&mut self.dirty) {
@@ -190,7 +205,8 @@ impl FetchSet {
         work
     }
 
-    /// Whether a watch is to be set on a partition now; if not, one is there already.
+    /// Marks a partition as watched. Returns `true` if the caller must now set the watch, and `false` if the
+    /// partition already has a watch or the slot is unused.
     pub fn arm(&mut self, slot: Slot) -> bool {
         let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) else {
             return false;
@@ -198,7 +214,7 @@ impl FetchSet {
         !std::mem::replace(&mut entry.is_armed, true)
     }
 
-    /// Takes the firing of a watch. A slot that is no longer there is no matter.
+    /// Marks a partition as dirty and unwatched after its watch fired. Does nothing if the slot is unused.
     pub fn wake(&mut self, slot: Slot) {
         if let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) {
             entry.is_armed = false;
@@ -206,7 +222,7 @@ impl FetchSet {
         }
     }
 
-    /// The partitions with watches on them, to remove those with the set.
+    /// Returns the partitions that have a watch, so that the watches can be removed when the set is dropped.
     pub fn armed(&self) -> impl Iterator<Item = (Slot, &FetchPartition)> {
         let slots = self.entries.iter().enumerate();
         slots.filter_map(|(at, entry)| {
@@ -215,10 +231,12 @@ impl FetchSet {
         })
     }
 
-    /// Whether a partition goes into the response: it has records, an error, or ends the client was not told.
+    /// Records the result of reading a partition. Returns `true` if the partition belongs in the response,
+    /// because it has records, an error, or offsets that the client has not received.
     ///
-    /// What has records or an error stays dirty: until the client moves its position, the next fetch tells the
-    /// same again. Without a watch on it a partition stays dirty, too, for no one would tell of its news.
+    /// A partition with records or an error stays dirty, so each fetch repeats the result until the client
+    /// advances its position. A partition without a watch also stays dirty, because nothing would report its
+    /// changes.
     pub fn answer(&mut self, slot: Slot, answer: Answer) -> bool {
         let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) else {
             return false;
@@ -227,7 +245,7 @@ impl FetchSet {
             || answer.is_urgent
             || entry.told_high_watermark != answer.high_watermark
             || entry.told_log_start != answer.log_start;
-        // after an error the client is told the ends again
+        // After an error, the next response must report the offsets again.
         entry.told_high_watermark = if answer.is_urgent { Offset(-1) } else { answer.high_watermark };
         entry.told_log_start = answer.log_start;
         let stays = answer.bytes > 0 || answer.is_urgent || answer.is_cut || !entry.is_armed;
@@ -257,22 +275,22 @@ impl FetchSet {
     }
 
     fn entry_mut(&mut self, slot: Slot) -> &mut Entry {
-        self.entries[slot.0 as usize].as_mut().expect("only slots of partitions that are there are looked up")
+        self.entries[slot.0 as usize].as_mut().expect("only occupied slots are looked up")
     }
 
-    /// Panics if marks and lists contradict each other.
+    /// Panics if the partitions' read states are inconsistent with the dirty, taken and free lists.
     pub fn assert_invariants(&self) {
-        assert_eq!(self.index.len() + self.free.len(), self.entries.len(), "each place is used or free");
+        assert_eq!(self.index.len() + self.free.len(), self.entries.len(), "each slot is occupied or free");
         assert!(
             self.dirty.len() + self.taken.len() <= self.index.len(),
-            "only partitions are dirty or taken"
+            "only occupied slots are dirty or taken"
         );
         for (at, entry) in self.entries.iter().enumerate() {
             let slot = Slot(at as u32);
             let mark = entry.as_ref().map(|entry| entry.mark);
             let is_queued = entry.as_ref().is_some_and(|entry| self.dirty.contains(&(entry.fed_at, slot)));
-            assert_eq!(is_queued, mark == Some(Mark::Dirty), "{slot:?} is listed as dirty");
-            assert_eq!(self.taken.contains(&slot), mark == Some(Mark::Taken), "{slot:?} is listed as taken");
+            assert_eq!(is_queued, mark == Some(Mark::Dirty), "{slot:?} must be in the dirty list exactly if it is dirty");
+            assert_eq!(self.taken.contains(&slot), mark == Some(Mark::Taken), "{slot:?} must be in the taken list exactly if it is taken");
         }
     }
 }

@@ -1,17 +1,18 @@
-//! Which watches a session of fetches has set, and what brings news of its places.
+//! Tracks the watch that a fetch session has set for each slot, and recognises stale notifications.
 //!
-//! Places are given anew, to another partition or by another session of the follower, and news travels: a watch fires, or
-//! a device answers, for whoever had the place before. That must not count as the firing of the watch that is there now,
-//! which would be lost sight of and stay at its partition until that has news, with another one beside it. A watch may also
-//! fire before whoever set it knows under which token.
+//! A slot can be reused for another partition, or by another session of the same follower, while a notification
+//! for its previous occupant is in flight: a watch has fired, or a disk operation has completed. Such a
+//! notification must not count as the firing of the slot's current watch. Otherwise the session would lose
+//! track of that watch, which would stay registered next to its replacement until the partition changes. A
+//! watch may also fire before the code that set it has learned its token.
 
 use crate::sorted::SortedMap;
 
-/// One setting of a watch.
+/// Identifies one registration of a watch, to distinguish it from earlier watches on the same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchNumber(u64);
 
-/// Watches by place, each a `W` by which it is removed.
+/// The current watch of each slot `K`, stored as a handle `W` with which the watch can be removed.
 #[derive(Debug)]
 pub(crate) struct SlotWatches<K, W> {
     set: SortedMap<K, (WatchNumber, W)>,
@@ -25,24 +26,25 @@ impl<K, W> Default for SlotWatches<K, W> {
 }
 
 impl<K: Ord + Copy + std::fmt::Debug, W> SlotWatches<K, W> {
-    /// A number for a watch that is about to be set.
+    /// Allocates the number for a watch that is about to be set.
     pub(crate) const fn number(&mut self) -> WatchNumber {
         self.next += 1;
         WatchNumber(self.next)
     }
 
-    /// The watch was set; it may have fired meanwhile.
+    /// Records a slot's watch under its number. The watch may already have fired.
     pub(crate) fn insert(&mut self, slot: K, number: WatchNumber, watch: W) {
         let before = self.set.insert(slot, (number, watch));
         debug_assert!(before.is_none(), "{slot:?} has a watch already");
     }
 
-    /// This setting of a place's watch, if it has neither fired nor been taken.
+    /// Returns the handle of a slot's watch if the watch has this number and has neither fired nor been taken.
     pub(crate) fn get_mut(&mut self, slot: K, number: WatchNumber) -> Option<&mut W> {
         self.set.get_mut(&slot).filter(|(set, _)| *set == number).map(|(_, watch)| watch)
     }
 
-    /// A watch has fired. Whether it is the one that is set here.
+    /// Handles the firing of a watch. If `number` identifies the slot's current watch, forgets that watch and
+    /// returns `true`; a stale notification returns `false`.
     pub(crate) fn fired(&mut self, slot: K, number: WatchNumber) -> bool {
         let is_set = self.get_mut(slot, number).is_some();
         if is_set {
@@ -51,12 +53,12 @@ impl<K: Ord + Copy + std::fmt::Debug, W> SlotWatches<K, W> {
         is_set
     }
 
-    /// The watch of a place, to be removed.
+    /// Takes the handle of a slot's watch, so that the caller can remove the watch from its partition.
     pub(crate) fn take(&mut self, slot: K) -> Option<W> {
         self.set.remove(&slot).map(|(_, watch)| watch)
     }
 
-    /// All watches, to be removed.
+    /// Takes the handles of all watches, so that the caller can remove the watches from their partitions.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = W> {
         std::mem::take(&mut self.set).into_values().map(|(_, watch)| watch)
     }
@@ -75,7 +77,7 @@ mod tests {
         assert_eq!(watches.take(slot), Some("of who left"));
         let late = watches.number();
         watches.insert(slot, late, "of who came");
-        assert!(!watches.fired(slot, early), "it is nobody's any more");
+        assert!(!watches.fired(slot, early), "the old watch is stale");
         assert!(watches.fired(slot, late));
         assert_eq!(watches.take(slot), None, "a watch fires once");
     }
@@ -85,11 +87,11 @@ mod tests {
         let mut watches = SlotWatches::default();
         let first = watches.number();
         watches.insert(0, first, None);
-        assert!(watches.fired(0, first), "what it waited for came at once");
+        assert!(watches.fired(0, first), "the watch fires immediately");
         let second = watches.number();
         watches.insert(0, second, None);
-        assert_eq!(watches.get_mut(0, first), None, "whoever set the first may forget it");
-        *watches.get_mut(0, second).expect("it is being set") = Some("here");
-        assert_eq!(watches.take(0), Some(Some("here")), "and the second leaves with the session");
+        assert_eq!(watches.get_mut(0, first), None, "the first watch needs no handle any more");
+        *watches.get_mut(0, second).expect("the second watch is being registered") = Some("here");
+        assert_eq!(watches.take(0), Some(Some("here")), "the second watch is removed with the session");
     }
 }

@@ -1,11 +1,11 @@
-//! A fetch that waits until it has enough records or no more time.
+//! Decides when a waiting fetch must respond: once it has enough records, or its deadline has passed.
 
 use super::set::Slot;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// A fetch in waiting: due once it has `min_bytes` over all its partitions, or an error or a divergence in any,
-/// or has waited `max_wait_ms`.
+/// The completion condition of a waiting fetch. The fetch is due once its partitions have `min_bytes` in total,
+/// any partition has an error or a divergence, or `max_wait_ms` has elapsed.
 #[derive(Clone, Debug)]
 pub struct FetchWait {
     deadline: Instant,
@@ -16,39 +16,39 @@ pub struct FetchWait {
 }
 
 impl FetchWait {
-    /// A wait that has seen nothing yet.
+    /// Creates the wait state for a fetch that has not read any bytes yet.
     pub fn new(bytes_min: i32, deadline: Instant) -> Self {
         let bytes_min = usize::try_from(bytes_min).unwrap_or(0);
         Self { deadline, bytes_min, bytes: SortedMap::new(), total: 0, has_urgent: false }
     }
 
-    /// Notes what a partition has to give now, instead of what it had before.
+    /// Records how many bytes a partition can return now, replacing its earlier count.
     pub fn read(&mut self, slot: Slot, bytes: usize) {
         let before = if bytes == 0 { self.bytes.remove(&slot) } else { self.bytes.insert(slot, bytes) };
         self.total = self.total + bytes - before.unwrap_or(0);
     }
 
-    /// Notes that a partition has an error or a divergence, which is told at once.
+    /// Records that a partition has an error or a divergence, which makes the fetch due immediately.
     pub const fn hurry(&mut self) {
         self.has_urgent = true;
     }
 
-    /// Whether a partition has something that is told at once.
+    /// Whether any partition has an error or a divergence that must be reported immediately.
     pub const fn is_hurried(&self) -> bool {
         self.has_urgent
     }
 
-    /// The bytes that all partitions have to give.
+    /// Returns the total number of bytes that all partitions can return.
     pub const fn bytes(&self) -> usize {
         self.total
     }
 
-    /// When the fetch is answered whatever it has.
+    /// Returns the time at which the fetch must respond, even with too few bytes.
     pub const fn deadline(&self) -> Instant {
         self.deadline
     }
 
-    /// Whether the fetch is to be answered now.
+    /// Whether the fetch must respond now.
     pub fn is_due(&self, now: Instant) -> bool {
         self.has_urgent || self.total >= self.bytes_min || now >= self.deadline
     }
@@ -74,7 +74,7 @@ mod tests {
         assert!(wait.is_due(at(0)));
         wait.read(Slot(0), 0);
         assert!(!wait.is_due(at(0)));
-        assert!(wait.is_due(at(500)), "or the time");
+        assert!(wait.is_due(at(500)), "the deadline also ends the wait");
     }
 
     #[test]
@@ -82,6 +82,6 @@ mod tests {
         let mut wait = FetchWait::new(100, at(500));
         wait.hurry();
         assert!(wait.is_due(at(0)));
-        assert!(FetchWait::new(0, at(500)).is_due(at(0)), "and so does asking for nothing");
+        assert!(FetchWait::new(0, at(500)).is_due(at(0)), "a minimum of zero bytes also ends the wait");
     }
 }

@@ -1,8 +1,10 @@
-//! Watches on one partition. Each fires once, when there is more to read.
+//! The watches that waiting fetches register on one partition. Each watch fires once, when there is more to
+//! read.
 
 use crate::ids::{Offset, Token};
 use crate::replica::Isolation;
 
+/// A consumer's watch, which fires when the readable end offset for its isolation level exceeds `beyond`.
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     token: Token,
@@ -10,7 +12,8 @@ struct Watch {
     isolation: Isolation,
 }
 
-/// A follower's watch.
+/// A follower's watch, which fires when the log end offset or the high watermark exceeds its respective
+/// threshold.
 #[derive(Clone, Copy, Debug)]
 struct ReplicaWatch {
     token: Token,
@@ -18,10 +21,10 @@ struct ReplicaWatch {
     high_watermark_beyond: Offset,
 }
 
-/// The watches on one partition.
+/// The consumer and follower watches on one partition.
 ///
-/// Most watches wait at the same end and fire together, so a plain list is walked; an idle partition has none
-/// of its memory touched.
+/// Most watches wait at the same offset and fire together, so a linear scan of a plain list suffices. The
+/// watches of an idle partition are never touched.
 #[derive(Debug, Default)]
 pub struct Watches {
     list: Vec<Watch>,
@@ -29,17 +32,19 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Adds a watch, which must not be due already.
+    /// Adds a consumer's watch that fires when the readable end offset exceeds `beyond`. The watch must not be
+    /// due already.
     pub fn add(&mut self, token: Token, beyond: Offset, isolation: Isolation) {
         self.list.push(Watch { token, beyond, isolation });
     }
 
-    /// Adds a follower's watch, which must not be due already.
+    /// Adds a follower's watch that fires when the log end offset or the high watermark exceeds the given
+    /// value. The watch must not be due already.
     pub(crate) fn add_replica(&mut self, token: Token, end_beyond: Offset, high_watermark_beyond: Offset) {
         self.replicas.push(ReplicaWatch { token, end_beyond, high_watermark_beyond });
     }
 
-    /// Fires the followers' watches that the log's end has passed.
+    /// Fires the follower watches whose threshold is below the new log end offset.
     pub(crate) fn log_grew(&mut self, log_end: Offset, mut wake: impl FnMut(Token)) {
         self.replicas.retain(|watch| {
             if log_end > watch.end_beyond {
@@ -49,13 +54,14 @@ impl Watches {
         });
     }
 
-    /// Removes the watches of a token.
+    /// Removes the watches that were registered with `token`.
     pub fn remove(&mut self, token: Token) {
         self.replicas.retain(|watch| watch.token != token);
         self.list.retain(|watch| watch.token != token);
     }
 
-    /// Fires the watches that the readable ends have passed.
+    /// Fires the watches whose threshold is below the new high watermark, or below the new last stable offset
+    /// for `read_committed` consumers.
     pub fn advance(
         &mut self,
         high_watermark: Offset,
@@ -81,21 +87,21 @@ impl Watches {
         });
     }
 
-    /// Fires all watches: there is an error to be found.
+    /// Fires all watches, so that the waiting fetches read the partition again and discover an error.
     pub(crate) fn wake_all(&mut self, mut wake: impl FnMut(Token)) {
         self.list.drain(..).for_each(|watch| wake(watch.token));
         self.replicas.drain(..).for_each(|watch| wake(watch.token));
     }
 
-    /// Whether no one watches.
+    /// Whether the partition has no watches.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty() && self.replicas.is_empty()
     }
 
-    /// Panics if a watch should have fired.
+    /// Panics if a `read_uncommitted` consumer's watch is due at `high_watermark` but has not fired.
     pub fn assert_invariants(&self, high_watermark: Offset) {
         let due =
             |watch: &Watch| watch.isolation == Isolation::ReadUncommitted && watch.beyond < high_watermark;
-        assert!(!self.list.iter().any(due), "a watch that is due has fired");
+        assert!(!self.list.iter().any(due), "a watch is due but has not fired");
     }
 }

@@ -1,13 +1,15 @@
-//! What the files of all brokers say together, for the settings on which they must agree.
+//! Derives one cluster-wide value for each setting on which the brokers' static configurations must agree.
 //!
-//! A broker announces each value as a feature of its registration, with a name such as `highwater.set.min.insync.replicas=2`
-//! and no level. Earlier releases keep such features and pass them on, so this needs no new kind of record. Their own brokers
-//! announce nothing.
+//! A broker announces each value as a feature in its registration, with a name such as
+//! `highwater.set.min.insync.replicas=2` and no level. Earlier releases store and forward such features, so no
+//! new record type is needed. Brokers of those releases announce nothing.
 //!
-//! A broker counts for as long as it is registered, also while it is down: that is when `min.insync.replicas` matters. So a
-//! safer value holds from the first restart of a rolling change, and a weaker one from the last.
+//! A broker's values count for as long as it is registered, even while it is offline, because that is when
+//! `min.insync.replicas` matters. In a rolling change, a safer value therefore applies from the first restart,
+//! and a weaker value only after the last.
 //!
-//! Only files are replaced. What is set for a topic, or for running brokers, is in the metadata already and comes first.
+//! Agreed values replace only static settings. Topic settings and dynamic broker settings are already in the
+//! metadata and take precedence.
 
 use super::image::MetadataImage;
 use super::records::{BrokerRegistration, ConfigResource, FeatureRange};
@@ -17,13 +19,14 @@ use crate::ids::{BrokerId, TopicId};
 use std::borrow::Cow;
 use std::fmt;
 
-/// What the name of a feature begins with that tells a setting.
+/// The prefix of the feature names through which brokers announce their settings.
 const PREFIX: &str = "highwater.set.";
 
-/// The features by which a broker with these `fixed` settings announces them. `may_control` tells whether it has the role of
-/// a controller.
+/// Returns the features through which a broker announces its static (`fixed`) settings. `has_controller_role`
+/// indicates whether the node also has the controller role.
 pub fn announce_settings(fixed: &ConfigMap, may_control: bool) -> Vec<FeatureRange> {
-    // Clusters with dedicated controllers allow unclean elections there. A broker that says nothing does not object.
+    // Clusters with dedicated controllers enable unclean elections on the controllers. A broker without the
+    // setting must not veto that.
     let abstains = !may_control && !fixed.contains_key(UNCLEAN_ELECTION);
     let announced = AGREED.iter().filter(|setting| !(abstains && setting.name == UNCLEAN_ELECTION));
     let feature = |setting: &Agreed| FeatureRange {
@@ -35,7 +38,7 @@ pub fn announce_settings(fixed: &ConfigMap, may_control: bool) -> Vec<FeatureRan
 }
 
 impl BrokerRegistration {
-    /// The value that this broker has announced for a setting, if it is one.
+    /// Returns the value that this broker announced for `setting`, or `None` if it announced no valid value.
     fn announced(&self, setting: &Agreed) -> Option<&str> {
         let mut pairs = self.features.iter().filter_map(|it| it.name.strip_prefix(PREFIX)?.split_once('='));
         let (_, value) = pairs.find(|(name, _)| *name == setting.name)?;
@@ -47,17 +50,18 @@ impl BrokerRegistration {
     }
 }
 
-/// A setting for which the cluster does not follow a node's file.
+/// A static setting of a node that the cluster overrides with the value on which the brokers agreed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overruled {
     pub name: &'static str,
-    /// What the file says, or the default.
+    /// The node's own value, from its static configuration or the default.
     pub own: String,
-    /// Whether that is the default.
+    /// Whether the node's own value is the default.
     pub is_default: bool,
-    /// What applies.
+    /// The agreed value, which applies instead of the node's own.
     pub agreed: String,
-    /// A broker that has announced a safer value. `None` if the file's is the safer one, and the node is no broker.
+    /// A broker that announced a safer value. `None` if the node's own value is the safer one but does not
+    /// count, because the node is not a broker.
     pub by: Option<BrokerId>,
 }
 
@@ -77,7 +81,7 @@ impl fmt::Display for Overruled {
 }
 
 impl MetadataImage {
-    /// The safest value of each setting that a registered broker has announced.
+    /// Returns, for each agreed setting, the safest value that any registered broker has announced.
     pub(super) fn safest_announced(&self) -> ConfigMap {
         let safest = |setting: &Agreed| {
             let mut values = self.brokers().filter_map(|(_, broker)| broker.announced(setting)).peekable();
@@ -87,19 +91,20 @@ impl MetadataImage {
         AGREED.iter().filter_map(safest).collect()
     }
 
-    /// Whether the brokers have agreed on other values than in `before`.
+    /// Whether the values on which the brokers agree differ from those in `before`.
     pub fn has_other_agreement(&self, before: &Self) -> bool {
         self.agreed != before.agreed
     }
 
-    /// The value that takes the place of a node's `own`, if there is one.
+    /// Returns the agreed value that overrides a node's `local_value`, or `None` if the node's value applies.
     fn instead_of(&self, setting: &Agreed, own: &str) -> Option<String> {
         let announced = self.agreed.get(setting.name)?;
         let agreed = if setting.is_controllers { setting.safer(own, announced) } else { announced.clone() };
         (agreed != own).then_some(agreed)
     }
 
-    /// A node's `fixed` settings, with the values on which the brokers have agreed in place of its own.
+    /// Returns a node's static (`fixed`) settings, with the values on which the brokers agreed substituted for
+    /// its own.
     pub(super) fn agreed_instead_of<'a>(&self, fixed: &'a ConfigMap) -> Cow<'a, ConfigMap> {
         let mut settings = Cow::Borrowed(fixed);
         for setting in AGREED.iter().filter(|setting| self.can_apply(setting, fixed)) {
@@ -110,7 +115,8 @@ impl MetadataImage {
         settings
     }
 
-    /// Where the cluster does not follow these `fixed` settings, apart from what is set for all running brokers.
+    /// Returns the static (`fixed`) settings that agreed values override. Omits settings that have a dynamic
+    /// cluster-wide default.
     pub fn overruled(&self, fixed: &ConfigMap) -> Vec<Overruled> {
         let of_cluster = self.config(&ConfigResource::BrokerDefault);
         let overruled = |setting: &Agreed| {
@@ -126,7 +132,8 @@ impl MetadataImage {
         applied.filter(|setting| !of_cluster.contains_key(setting.name)).filter_map(overruled).collect()
     }
 
-    /// A node without an object store cannot follow the others' settings for one.
+    /// Whether the agreed value of `setting` can apply to a node. Tiering settings cannot apply to a node
+    /// without an object store.
     fn can_apply(&self, setting: &Agreed, fixed: &ConfigMap) -> bool {
         const URLS: [&str; 2] = ["highwater.tiering.url", "rsm.config.storage.s3.bucket.name"];
         let has_store = |settings: &ConfigMap| URLS.iter().any(|name| settings.contains_key(*name));
@@ -135,7 +142,8 @@ impl MetadataImage {
             || has_store(self.config(&ConfigResource::BrokerDefault))
     }
 
-    /// The values that applied to all brokers, for those of the agreed settings of which these metadata tell.
+    /// Returns the cluster-wide value of each agreed setting that this image knows, from broker announcements
+    /// or dynamic defaults.
     pub fn known_defaults(&self) -> ConfigMap {
         let dynamic_default = self.config(&ConfigResource::BrokerDefault);
         let layers = Layers { dynamic: &ConfigMap::new(), dynamic_default, fixed: &self.agreed };
@@ -144,8 +152,9 @@ impl MetadataImage {
         AGREED.iter().filter(is_known).map(|it| (it.name.to_owned(), it.value_under(&layers))).collect()
     }
 
-    /// With how few replicas in sync a leader commits records of a topic. No file of the node that asks has a part in this.
-    /// A broker of an earlier release follows its own file, which nobody else knows: that may say 1.
+    /// Returns the `min.insync.replicas` that `leader` applies to a topic. The calling node's static
+    /// configuration has no influence. A leader of an earlier release uses its own static value, which other
+    /// nodes do not know, so this function assumes that it may be 1.
     pub(super) fn insync_replicas_min_of(&self, leader: BrokerId, topic: TopicId) -> i32 {
         const UNKNOWN: &ConfigMap = &ConfigMap::new();
         let follows_agreement = self.broker(leader).is_some_and(|broker| broker.announces_settings());

@@ -1,22 +1,23 @@
-//! A sorted map whose copies share what they have in common.
+//! A copy-on-write sorted map whose clones share their unchanged entries.
 //!
-//! Its entries are in sorted chunks, each behind an `Arc`. A change in a shared map copies one chunk and the list of
-//! chunks. So an image for each of 10,000 new topics copies a few hundred entries each time, not 10,000.
+//! The entries are stored in sorted chunks, each in an `Arc`. Changing a shared map copies only one chunk and
+//! the list of chunks. Creating an image for each of 10,000 new topics therefore copies a few hundred entries
+//! each time, not 10,000.
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
-/// A chunk that grows beyond this is divided in two.
+/// The maximum number of entries in a chunk. A larger chunk is split in two.
 const CHUNK_ENTRIES_MAX: usize = 128;
 
-/// Sorted entries, shared with copies of the map.
+/// A sorted run of entries that clones of the map share.
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
-/// A sorted map; a clone costs one reference count.
+/// A copy-on-write sorted map. A clone costs one reference count.
 #[derive(Clone)]
 pub struct CowMap<K, V> {
-    /// Sorted, none empty.
+    /// The chunks in key order. No chunk is empty.
     chunks: Arc<Vec<Chunk<K, V>>>,
     len: usize,
 }
@@ -28,17 +29,17 @@ impl<K, V> Default for CowMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
-    /// How many entries there are.
+    /// Returns the number of entries in the map.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The value of `key`.
+    /// Returns the value for `key`.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -56,7 +57,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// The value of `key`, to be changed; copies its chunk if another map has it, too.
+    /// Returns the value for `key` mutably. Copies the entry's chunk first if another map shares it.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -66,11 +67,11 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         Some(&mut Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[chunk])[at].1)
     }
 
-    /// Sets the value of `key`, and gives back the one before.
+    /// Sets the value for `key`, and returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let at = self.chunk_of(&key);
         let chunks = Arc::make_mut(&mut self.chunks);
-        // Behind the last key: the last chunk grows.
+        // A key after the last key is added to the last chunk.
         let at = at.min(chunks.len().saturating_sub(1));
         if chunks.is_empty() {
             chunks.push(Arc::new(Vec::new()));
@@ -88,7 +89,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         None
     }
 
-    /// Removes the entry of `key`, and gives back its value.
+    /// Removes the entry for `key`, and returns its value.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -105,22 +106,22 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         Some(value)
     }
 
-    /// All entries in the order of their keys.
+    /// Iterates over all entries in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter().map(|(k, v)| (k, v)))
     }
 
-    /// The entry of the highest key.
+    /// Returns the entry with the highest key.
     pub(crate) fn last(&self) -> Option<(&K, &V)> {
         self.chunks.last()?.last().map(|(key, value)| (key, value))
     }
 
-    /// All values in the order of their keys.
+    /// Iterates over all values in key order.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The entries from `key` on, in the order of their keys.
+    /// Iterates in key order over the entries whose keys are at least `key`.
     pub(crate) fn iter_from<Q: Ord + ?Sized>(
         &self,
         key: &Q,
@@ -134,7 +135,8 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         rest.iter().flat_map(|chunk| chunk.iter().map(|(k, v)| (k, v))).skip(skip)
     }
 
-    /// The chunk in which `key` is if it is anywhere: the first that does not end before it.
+    /// Returns the index of the only chunk that can contain `key`: the first chunk whose last key is not less
+    /// than `key`. Returns the chunk count if there is no such chunk.
     fn chunk_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
@@ -154,7 +156,7 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for CowMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for CowMap<K, V> {
-    /// By entries: where chunks are divided depends on the history.
+    /// Compares the entries rather than the chunks, because chunk boundaries depend on the map's history.
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }

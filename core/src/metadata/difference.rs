@@ -1,5 +1,5 @@
-//! The difference between two images, as records, for code that follows records and missed some that a snapshot
-//! replaced.
+//! Computes the records that transform one metadata image into another. Code that processes records
+//! incrementally uses them when a snapshot has replaced records that it missed.
 
 use super::PartitionState;
 use super::image::{MetadataImage, Topic};
@@ -7,13 +7,17 @@ use super::records::{BrokerRegistration, BrokerState, ConfigResource, Record, at
 use crate::ids::BrokerId;
 use crate::sorted::SortedSet;
 
-/// An election raises the partition epoch, too. Only a restore puts the leader epoch ahead by this much: half of its leap.
+/// How much more the leader epoch must grow than the partition epoch for a partition to count as restored from
+/// a backup. An election increments both epochs, whereas a restore advances the leader epoch by twice this
+/// value.
 const RESTORED_EPOCH_LEAD: i64 = 50_000;
 
 impl MetadataImage {
-    /// Records that lead from `before` to this image, whatever really happened in between.
+    /// Returns records that transform `before` into this image. They need not be the records that were actually
+    /// logged in between.
     pub fn changes_since(&self, before: &Self) -> Vec<Record> {
-        // A recovered quorum may know fewer partitions of a topic than the lost one did. The topic is the same all the same.
+        // A recovered quorum may know fewer partitions of a topic than the lost quorum did. That does not mean
+        // that the topic was restored.
         let is_later = self.offset() > before.offset() && !self.is_recovered_since(before);
         let was_restored = |known: &Topic| {
             is_later && self.topic_by_id(known.id).is_some_and(|now| is_restored_since(now, known))
@@ -28,7 +32,7 @@ impl MetadataImage {
         records
     }
 
-    /// As [`MetadataImage::changes_since`], where no topic has been deleted and restored.
+    /// Like [`MetadataImage::changes_since`], but assumes that no topic was deleted and then restored.
     fn plain_changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let Some(id) = self.cluster_id().filter(|id| before.cluster_id() != Some(*id)) {
@@ -80,8 +84,8 @@ impl MetadataImage {
         }
     }
 
-    /// Records that lead from what `before` knows of a broker to what this image does: whether it was ever let in shows
-    /// in them only.
+    /// Returns the records that transform a broker's registration in `before` into `current`. They include
+    /// intermediate states, because only those convey the last epoch in which the broker was unfenced.
     pub(super) fn registration_since(
         &self,
         before: &Self,
@@ -103,7 +107,8 @@ impl MetadataImage {
             }
             Some(known) if known.epoch == now.epoch => vec![change(now.state)],
             Some(_) if is_fenced_again => vec![register(now.epoch, BrokerState::Active), change(now.state)],
-            // The known process was let in before the present one registered. It cannot register again as another process.
+            // The old incarnation was unfenced before the current incarnation registered. Its epoch cannot be
+            // registered again with another incarnation id, so change its state instead.
             Some(known) if known.epoch == served && is_news => {
                 let let_in = Record::BrokerChange { id, epoch: served, state: BrokerState::Active };
                 vec![let_in, register(now.epoch, now.state)]
@@ -146,7 +151,8 @@ impl MetadataImage {
     }
 }
 
-/// Whether a topic was deleted, and has come back from a backup under its id. No other change leads from `before` to `now`.
+/// Whether a topic was deleted and then restored from a backup under the same id, which is the case if no
+/// ordinary change can lead from `before` to `current`.
 fn is_restored_since(now: &Topic, before: &Topic) -> bool {
     let continues = |known: &PartitionState, state: &PartitionState| {
         let elections = i64::from(state.leader_epoch.0) - i64::from(known.leader_epoch.0);
@@ -207,7 +213,7 @@ mod tests {
             Record::Topic { id, name: "t".to_owned() },
             Record::Partition { partition: at(id, 0), state: state.clone() },
         ]);
-        assert_eq!(image.replayed(&[failed(4)]).failed_replicas().count(), 0, "of an older life");
+        assert_eq!(image.replayed(&[failed(4)]).failed_replicas().count(), 0, "a failure of an older incarnation is ignored");
         let image = image.replayed(&[failed(5)]);
         assert!(image.is_failed(at(id, 0), one));
         assert_eq!(MetadataImage::restore(&image.snapshot(), image.offset()), image);
@@ -224,10 +230,11 @@ mod tests {
             assert_eq!(led.failed_replicas().count(), 0, "{ends:?}");
         }
         let same = Record::RegisterBroker { id: one, registration: registration(5) };
-        assert!(image.replayed(&[same]).is_failed(at(id, 0), one), "the same life registers again");
+        assert!(image.replayed(&[same]).is_failed(at(id, 0), one), "the same incarnation registers again");
     }
 
-    /// Every history of a broker of six events: it registers anew, is let in, is fenced, is forgotten.
+    /// Returns every sequence of images that six broker events can produce. Each event registers, unfences,
+    /// fences or unregisters the broker.
     fn histories() -> Vec<Vec<MetadataImage>> {
         let id = BrokerId(1);
         let mut histories = vec![vec![MetadataImage::default()]];

@@ -1,6 +1,7 @@
-//! Brokers whose disks are full or stall. Such a broker goes on, but leads only where no other replica in sync can.
+//! Tracks brokers whose disks are full or stalled. Such a broker keeps running, but leads a partition only if
+//! no other in-sync replica can.
 //!
-//! A fault belongs to one registration of a broker: its next process looks at the disk itself.
+//! A fault applies to one registration of a broker. The broker's next incarnation checks the disk again.
 
 use super::cow_map::CowMap;
 use super::features::{FORMAT_DISK_HEALTH, FORMAT_FEATURE};
@@ -11,12 +12,12 @@ use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Why a broker's disk takes no records.
+/// The reason why a broker's disk cannot accept records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskFault {
-    /// It has no room.
+    /// The disk has no free space.
     Full,
-    /// A write or a sync has not returned for `highwater.disk.stall.ms`.
+    /// A write or sync has not completed within `highwater.disk.stall.ms`.
     Stalled,
 }
 
@@ -29,19 +30,21 @@ impl fmt::Display for DiskFault {
     }
 }
 
-/// The faults of a cluster's disks, each with the registration that has reported it.
+/// The current disk fault of each affected broker, with the broker epoch in which the fault was reported.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct DiskFaults(CowMap<BrokerId, (BrokerEpoch, DiskFault)>);
 
 impl DiskFaults {
-    /// A broker has this registration from now on, or none.
+    /// Clears a broker's disk fault unless it was reported in the broker's current epoch, `registered`. `None`
+    /// means that the broker was unregistered.
     pub(super) fn broker_is(&mut self, broker: BrokerId, registered: Option<BrokerEpoch>) {
         if self.0.get(&broker).is_some_and(|(epoch, _)| Some(*epoch) != registered) {
             self.0.remove(&broker);
         }
     }
 
-    /// Records that lead here from `before`, once the changes of brokers are made.
+    /// Returns the records that transform `before` into this state. They must be replayed after the broker
+    /// changes.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         for (&broker, &(epoch, _)) in before.0.iter() {
@@ -59,23 +62,25 @@ impl DiskFaults {
 }
 
 impl MetadataImage {
-    /// Whether every node reads faults of disks, so that they may be reported (see [`FORMAT_FEATURE`]).
+    /// Whether the finalized [`FORMAT_FEATURE`] level allows brokers to report disk faults, so that every node
+    /// can read the records.
     pub fn takes_disk_health(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_DISK_HEALTH
     }
 
-    /// What a broker has last reported of its disk; `None` if it is well.
+    /// Returns the disk fault that a broker last reported, or `None` if its disk is healthy.
     pub fn disk_fault(&self, broker: BrokerId) -> Option<DiskFault> {
         self.disks.0.get(&broker).map(|(_, fault)| *fault)
     }
 
-    /// What a broker reports once it has opened a failed log again; `None` if the log does not count as failed.
+    /// Returns the health report that a broker sends after reopening a failed log, or `None` if the replica is
+    /// not marked as failed.
     pub fn reopening(&self, partition: TopicPartition, broker: BrokerId) -> Option<ReplicaHealth> {
         let change = self.failures.change(partition, broker).checked_add(1)?;
         self.is_failed(partition, broker).then_some(ReplicaHealth { partition, is_failed: false, change })
     }
 
-    /// Whether another broker leads a partition, or would if this one had a fault of its disk.
+    /// Whether another broker leads the partition, or could take over leadership if `broker` had a disk fault.
     pub fn is_led_elsewhere_when_sick(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         let Some(state) = self.partition(partition) else { return false };
         let can_take_over = |member: &BrokerId| *member != broker && self.disk_fault(*member).is_none();
@@ -83,13 +88,14 @@ impl MetadataImage {
         has_successor || state.leader.is_some_and(|leader| leader != broker)
     }
 
-    /// The brokers whose disks have a fault.
+    /// Returns the brokers that have a disk fault.
     pub(super) fn sick_brokers(&self) -> impl Iterator<Item = BrokerId> {
         self.disks.0.iter().map(|(broker, _)| *broker)
     }
 
-    /// Whether a replica may not join the ISR, because it would hold up a leader whose disk is well. It may join a leader
-    /// that is as sick: then nothing is written but committed offsets and markers, which need `min.insync.replicas`.
+    /// Whether a broker's disk fault bars its replica from joining the ISR, where it would block a leader with
+    /// a healthy disk. The replica may join if the leader also has a disk fault: only committed offsets and
+    /// markers are written then, and they need `min.insync.replicas`.
     pub(super) fn is_kept_out(&self, state: &PartitionState, broker: BrokerId) -> bool {
         let is_leader_well = state.leader.is_some_and(|leader| self.disk_fault(leader).is_none());
         self.disk_fault(broker).is_some() && is_leader_well && !state.isr.contains(&broker)

@@ -1,38 +1,40 @@
-//! Replicas whose logs failed, on brokers that go on without them (KIP-858, for single logs instead of directories).
+//! Tracks replicas whose logs have failed while their brokers keep running (KIP-858, but for single logs
+//! instead of directories).
 //!
-//! A failure belongs to one registration of a broker: its next process opens the log again and sees whether it works.
-//! Outdated entries are removed, so readers need not compare epochs. That a replica was made anew is kept as long as
-//! the registration lasts, so that a late report of the old failure is recognised.
+//! A failure applies to one registration of a broker; the next incarnation reopens the log and checks it again.
+//! Outdated entries are removed, so readers need not compare epochs. The entry of a recreated replica is
+//! retained until the registration ends, so that a late report of the old failure is recognised.
 
 use super::cow_map::CowMap;
 use super::records::Record;
 use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 
-/// The failed replicas of a cluster.
+/// The last reported health of every replica that has failed during its broker's current registration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Failures(CowMap<(TopicPartition, BrokerId), Health>);
 
-/// What is known of a replica of which something was said.
+/// The last health report for one replica, with the broker epoch in which it was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Health {
     pub(super) epoch: BrokerEpoch,
     pub(super) is_failed: bool,
-    /// Its place among everything that was said under the registration.
+    /// The report's sequence number among the replica's reports in this broker epoch.
     pub(super) change: u32,
 }
 
 impl Failures {
-    /// Whether the replica of this broker has failed.
+    /// Whether this broker's replica of the partition has failed.
     pub(super) fn contains(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.0.get(&(partition, broker)).is_some_and(|health| health.is_failed)
     }
 
-    /// How much was said of a replica under the broker's present registration.
+    /// Returns the sequence number of the replica's last health report in the broker's current registration, or
+    /// 0 if there is none.
     pub(super) fn change(&self, partition: TopicPartition, broker: BrokerId) -> u32 {
         self.0.get(&(partition, broker)).map_or(0, |health| health.change)
     }
 
-    /// All of which something was said.
+    /// Iterates over all replicas that have a health report, including replicas that have recovered.
     pub(super) fn iter(&self) -> impl Iterator<Item = (TopicPartition, BrokerId, Health)> {
         self.0.iter().map(|((partition, broker), health)| (*partition, *broker, *health))
     }
@@ -41,12 +43,13 @@ impl Failures {
         self.0.insert((partition, broker), health);
     }
 
-    /// A broker has this registration from now on, or none.
+    /// Removes a broker's health reports unless they were made in the broker's current epoch, `registered`.
+    /// `None` means that the broker was unregistered.
     pub(super) fn broker_is(&mut self, broker: BrokerId, registered: Option<BrokerEpoch>) {
         self.remove(|_, of, health| of == broker && Some(health.epoch) != registered);
     }
 
-    /// A partition has these replicas from now on.
+    /// Removes the partition's health reports for brokers that are not in its new `replicas`.
     pub(super) fn replicas_are(&mut self, partition: TopicPartition, replicas: &[BrokerId]) {
         self.remove(|of, broker, _| of == partition && !replicas.contains(&broker));
     }
@@ -55,7 +58,8 @@ impl Failures {
         self.remove(|of, _, _| of.topic_id == topic);
     }
 
-    /// Few replicas fail, so all are looked at.
+    /// Removes the health reports that match `is_obsolete`. A full scan is acceptable because few replicas
+    /// fail.
     fn remove(&mut self, is_void: impl Fn(TopicPartition, BrokerId, Health) -> bool) {
         let void: Vec<_> =
             self.iter().filter(|(of, broker, health)| is_void(*of, *broker, *health)).collect();
@@ -64,13 +68,14 @@ impl Failures {
         }
     }
 
-    /// Records whose replay is this, behind those of brokers and topics.
+    /// Returns the records that recreate these health reports. They must be replayed after the broker and topic
+    /// records.
     pub(super) fn snapshot(&self) -> impl Iterator<Item = Record> {
         self.iter().map(|(partition, broker, health)| record(partition, broker, health))
     }
 
-    /// Records that lead here from `before`, once the changes of brokers and topics are made: nothing else ends what was
-    /// said of a replica.
+    /// Returns the records that transform `before` into this state. They must be replayed after the broker and
+    /// topic changes, which are the only changes that remove health reports.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<Record> {
         let is_new = |(partition, broker, health): &(TopicPartition, BrokerId, Health)| {
             before.0.get(&(*partition, *broker)) != Some(health)

@@ -1,55 +1,64 @@
-//! Which kinds of records the metadata log of a cluster may hold (KIP-584).
+//! The feature levels that determine which record types a cluster's metadata log may contain (KIP-584).
 //!
-//! A node cannot go on when it meets a kind of record that it does not know. So a kind that is new in a release is
-//! written only after the cluster has finalized a level of [`FORMAT_FEATURE`] that includes it. A new cluster begins
-//! with the newest level. In an upgraded one the operator raises it (UpdateFeatures) when every node runs the new
-//! release. After that, older releases cannot join, and there is no way back, because the log may hold the new
-//! records.
+//! A node cannot continue if it encounters an unknown record type. A new record type is therefore written only
+//! after the cluster has finalized a level of [`FORMAT_FEATURE`] that includes it. A new cluster starts at the
+//! newest level. In an upgraded cluster, the operator raises the level with UpdateFeatures once every node runs
+//! the new release. After that, older releases cannot join, and the level cannot be lowered, because the log
+//! may contain the new records.
 //!
-//! This is not `metadata.version`. The levels of that feature are Kafka's, tools show them as releases of Kafka, and
-//! our own releases before this feature set it to their level whenever they are elected.
+//! This feature is separate from `metadata.version`. Kafka defines that feature's levels, tools display them as
+//! Kafka releases, and Highwater releases that predate this feature reset it to their own level whenever they
+//! are elected.
 
-/// The feature whose levels are told here.
+/// The name of the feature whose level selects the format of the metadata log.
 pub const FORMAT_FEATURE: &str = "highwater.metadata.version";
 
-/// The level from which on it is told that a replica's log failed.
+/// The first metadata format level in which brokers report failed replica logs.
 pub const FORMAT_REPLICA_HEALTH: i16 = 1;
 
-/// The level from which on there are settings of [clients' metrics](super::ConfigResource::ClientMetrics).
+/// The first metadata format level that supports [client metrics
+/// settings](super::ConfigResource::ClientMetrics).
 pub(crate) const FORMAT_CLIENT_METRICS: i16 = 2;
 
-/// The level from which on there are [ACLs, SCRAM credentials and delegation tokens](crate::security::Security).
+/// The first metadata format level that supports [ACLs, SCRAM credentials and delegation
+/// tokens](crate::security::Security).
 pub const FORMAT_SECURITY: i16 = 3;
 
-/// The level from which on there is a [schema registry](crate::coordinator::schemas). An older node would lead its topic without it.
+/// The first metadata format level that supports the [schema registry](crate::coordinator::schemas). An older
+/// node would lead the registry's topic without running its coordinator.
 pub const FORMAT_SCHEMAS: i16 = 4;
 
-/// The level from which on partitions have [pointers into an object store](crate::tier).
+/// The first metadata format level in which partitions have [manifest pointers into an object
+/// store](crate::tier).
 pub const FORMAT_TIERING: i16 = 5;
 
-/// The level from which on there are [mirrors](super::Mirrors) of other clusters.
+/// The first metadata format level that supports [mirrors](super::Mirrors) of other clusters.
 pub const FORMAT_MIRRORS: i16 = 6;
 
-/// The level from which on brokers report [faults of their disks](super::DiskFault).
+/// The first metadata format level in which brokers report [disk faults](super::DiskFault).
 pub(crate) const FORMAT_DISK_HEALTH: i16 = 7;
 
-/// The level from which on the schema registry gives no id twice after an unclean election.
+/// The first metadata format level in which the schema registry never reuses an id after an unclean election.
 pub(crate) const FORMAT_SCHEMA_LOSSES: i16 = 7;
 
-/// The level from which on a cluster holds a [lease](super::StoreLease) on its object store, and brokers upload on request.
+/// The first metadata format level in which a cluster holds a [lease](super::StoreLease) on its object store,
+/// and brokers upload on request.
 pub(crate) const FORMAT_STORE_LEASE: i16 = 7;
 
-/// The level from which on mirrors have [options](super::MirrorOptions), and brokers tell the controller the offsets of groups.
+/// The first metadata format level in which mirrors have [options](super::MirrorOptions), and brokers report
+/// group offsets to the controller.
 pub(crate) const FORMAT_MIRROR_OPTIONS: i16 = 7;
 
-/// Brokers that support this level know [`FrameKind::Call`](crate::transport::FrameKind::Call), whatever level is finalized.
+/// A broker that supports this metadata format level understands
+/// [`FrameKind::Call`](crate::transport::FrameKind::Call), regardless of the finalized level.
 const FORMAT_CALLS: i16 = 7;
 
-/// The newest level that this release knows.
+/// The newest metadata format level that this release supports.
 pub const FORMAT_NEWEST: i16 = FORMAT_DISK_HEALTH;
 
 impl super::BrokerRegistration {
-    /// Whether it takes calls between HTTP ports. An older release would close the link.
+    /// Whether the broker accepts calls forwarded from other nodes' HTTP ports. A broker of an older release
+    /// would close the link on such a frame.
     pub fn takes_calls(&self) -> bool {
         self.features.iter().any(|range| range.name == FORMAT_FEATURE && range.max >= FORMAT_CALLS)
     }

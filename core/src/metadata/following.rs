@@ -1,37 +1,41 @@
-//! What committed metadata mean for the replicas of one broker.
+//! Translates committed metadata records into actions on one broker's local replicas.
+//!
+//! The shell summarises the records with [`MetadataChanges::from_records`], and then calls
+//! [`MetadataChanges::apply`] with its [`ReplicaHost`].
 
 use super::{BrokerState, ConfigResource, MetadataImage, MirrorRecord, PartitionState, Record, Topic};
 use crate::ids::{BrokerId, TopicId, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tier::Pointer;
 
-/// What committed records change on a broker.
+/// A summary of what a sequence of committed metadata records changes for one broker.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Deleted topics. They go first: a new one may have the name.
+    /// The deleted topics. They are applied first, because a new topic may reuse a name.
     pub removed: Vec<TopicId>,
-    /// Topics with new partitions.
+    /// The topics that have new partitions.
     pub opened: SortedSet<TopicId>,
-    /// Partitions with another leader, ISR or replicas.
+    /// The partitions whose leader, ISR or replicas changed, with their new state.
     pub changed: SortedMap<TopicPartition, PartitionState>,
-    /// Partitions with another pointer into the object store.
+    /// The partitions whose manifest pointer into the object store changed.
     pub uploaded: SortedSet<TopicPartition>,
-    /// Topics with other settings.
+    /// The topics whose settings or mirror state changed.
     pub configured: SortedSet<TopicId>,
-    /// Groups with other settings.
+    /// The groups whose settings changed.
     pub groups: SortedSet<String>,
-    /// Brokers have other settings.
+    /// Whether any dynamic broker setting changed.
     pub are_settings: bool,
-    /// Clients have other quotas.
+    /// Whether any client quota changed.
     pub are_quotas: bool,
-    /// This broker has registered, or was fenced or let in.
+    /// Whether this broker registered or changed its state, for example by being fenced or unfenced.
     pub is_registration: bool,
-    /// Some broker has, or is gone, or the health of a replica or a disk is another.
+    /// Whether any broker registered, unregistered or changed its state, or the health of any replica or disk
+    /// changed.
     pub is_activity: bool,
 }
 
 impl Changes {
-    /// What `records` change on the broker `here`.
+    /// Summarises what `records` change for `local_broker`.
     pub fn of(records: &[Record], here: BrokerId) -> Self {
         let mut changes = Self::default();
         for record in records {
@@ -76,32 +80,37 @@ impl Changes {
     }
 }
 
-/// The replicas of a broker, as they follow the metadata.
+/// The operations through which committed metadata changes a broker's local replicas. The broker and the
+/// simulator implement them.
 pub trait Replicas {
-    /// Topics were deleted.
+    /// Removes the local replicas of deleted topics.
     fn remove_topics(&mut self, ids: &[TopicId]);
 
-    /// A partition has no replica here, or none any more.
+    /// Removes the local replica, if any, of a partition that is not assigned to this broker.
     fn remove(&mut self, topic: &Topic, id: TopicPartition);
 
-    /// A partition has a replica here: its log is opened, or made, unless it is open. It gets the pointer that the metadata
-    /// have, and then its border.
+    /// Opens or creates the log of a partition that is assigned to this broker, unless it is already open. The
+    /// replica then receives the manifest pointer from the metadata, followed by the manifest's producer
+    /// snapshot.
     fn open(&mut self, topic: &Topic, id: TopicPartition);
 
-    /// A partition has another pointer into the object store. It may have no replica here, or none that is open.
+    /// Passes a partition's new manifest pointer to its local replica. The partition may have no local replica,
+    /// or none that is open.
     fn take_pointer(&mut self, id: TopicPartition, pointer: &Pointer);
 
-    /// A replica takes the role that `state` gives it. One whose log could not be opened takes none.
+    /// Makes the local replica a leader or follower according to `state`. Does nothing if the replica's log
+    /// could not be opened.
     fn take_role(&mut self, id: TopicPartition, state: &PartitionState);
 }
 
 impl Changes {
-    /// Has the replicas of `broker` follow. What is deleted goes first: a new topic may have its name.
+    /// Applies the changes to the local replicas of `broker`. Deleted topics are removed first, because a new
+    /// topic may reuse a name.
     pub fn follow(&self, image: &MetadataImage, broker: BrokerId, replicas: &mut impl Replicas) {
         if !self.removed.is_empty() {
             replicas.remove_topics(&self.removed);
         }
-        // Before the roles: a replica that is elected has to know what the store has.
+        // Apply pointers before roles: a newly elected leader must know what the object store contains.
         for id in &self.uploaded {
             if let Some(pointer) = image.pointer(*id) {
                 replicas.take_pointer(*id, pointer);
@@ -119,7 +128,8 @@ impl Changes {
 }
 
 impl Topic {
-    /// Has all replicas of `broker` follow.
+    /// Opens, updates or removes the replica of each of the topic's partitions on `broker`, to match the
+    /// metadata.
     pub fn follow(&self, broker: BrokerId, replicas: &mut impl Replicas) {
         for (partition, state) in self.partitions.iter() {
             let id = TopicPartition { topic_id: self.id, partition: *partition };
@@ -144,13 +154,15 @@ fn follow(
 }
 
 impl MetadataImage {
-    /// Whether these metadata are as new as a broker's process. Older ones tell of topics that are gone, and of leaderships
-    /// that are over: nothing is opened, led or swept away by them (CQ-07, PR-15).
+    /// Whether this image contains the registration of the broker's given incarnation. An older image may list
+    /// deleted topics and ended leaderships, so a broker must not open, lead or delete any log based on it
+    /// (CQ-07, PR-15).
     pub fn knows_process(&self, broker: BrokerId, incarnation: [u8; 16]) -> bool {
         self.broker(broker).is_some_and(|registration| registration.incarnation == incarnation)
     }
 
-    /// The replicas that may not be in an ISR, for their brokers' sake (KIP-841) or because their logs or disks failed.
+    /// Returns the replicas that are ineligible for the ISR, because their broker is not active (KIP-841) or
+    /// their log or disk has failed.
     pub fn inactive_replicas(&self, partition: TopicPartition, state: &PartitionState) -> Vec<BrokerId> {
         let is_active = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| broker.state == BrokerState::Active)
@@ -160,8 +172,8 @@ impl MetadataImage {
         state.replicas.iter().copied().filter(|id| !is_active(id)).collect()
     }
 
-    /// From whom the corrupt replica of `broker` is to be fetched anew: another one leads, and nobody counts on the corrupt
-    /// log any more.
+    /// Returns the leader from which `broker` should fetch its corrupt replica again. Returns `None` unless the
+    /// replica is marked as failed, is in neither the ISR nor the ELR, and another broker leads.
     pub fn mends_from(&self, partition: TopicPartition, broker: BrokerId) -> Option<BrokerId> {
         let state = self.partition(partition)?;
         let is_counted_on = state.isr.contains(&broker) || state.elr.contains(&broker);

@@ -1,4 +1,5 @@
-//! The metadata at one offset of the log: the result of replaying it up to there. Only a replay changes it.
+//! The metadata image: the cluster's metadata at one offset of the metadata log. Only the replay of records
+//! changes it.
 
 use super::cow_map::CowMap;
 use super::disks::DiskFaults;
@@ -24,37 +25,41 @@ use std::sync::Arc;
 pub struct Topic {
     pub id: TopicId,
     pub name: Arc<str>,
-    /// Its partitions, 0 and on.
+    /// The state of each partition, numbered consecutively from 0.
     pub partitions: CowMap<PartitionIndex, PartitionState>,
 }
 
 impl Topic {
-    /// Whether it is there for the cluster itself, and no matter of its users.
+    /// Whether this is an internal topic that the cluster uses itself, rather than a user's topic.
     pub fn is_internal(&self) -> bool {
         InternalTopic::of(&self.name, self.id).is_some()
     }
 
-    /// How many partitions it has.
+    /// Returns the topic's number of partitions.
     pub fn partition_count(&self) -> i32 {
         i32::try_from(self.partitions.len()).expect("partition indexes are i32")
     }
 }
 
-/// The replay of a metadata log up to an offset. A clone costs a few reference counts.
+/// The cluster's metadata after replaying the metadata log up to an offset. A clone costs only a few reference
+/// counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetadataImage {
     offset: Offset,
     cluster_id: Option<Arc<str>>,
     topics: CowMap<Arc<str>, Arc<Topic>>,
     names: CowMap<TopicId, Arc<str>>,
-    /// Names with '.' or '_', by what they would be with '_' alone.
+    /// The topic names that contain '.' or '_', keyed by the name with every '.' replaced by '_'. Used to
+    /// detect names that collide in metrics.
     collisions: CowMap<String, Arc<str>>,
     configs: CowMap<ConfigResource, Arc<ConfigMap>>,
     quotas: CowMap<QuotaEntity, Arc<SortedMap<String, f64>>>,
     brokers: CowMap<BrokerId, Arc<BrokerRegistration>>,
-    /// Brokers whose registration was never let in, with the last epoch before it that was.
+    /// For each broker whose current registration has never been unfenced, the last earlier epoch in which it
+    /// may have been active.
     never_let_in: CowMap<BrokerId, BrokerEpoch>,
-    /// The safest values that the brokers have announced; it follows from their registrations.
+    /// The safest value that the brokers announced for each setting on which they must agree. Derived from the
+    /// broker registrations.
     pub(super) agreed: Arc<ConfigMap>,
     features: CowMap<String, i16>,
     next_producer_id: ProducerId,
@@ -68,76 +73,81 @@ pub struct MetadataImage {
     mirrors: Mirrors,
 }
 
-/// No settings.
+/// The empty configuration that is returned for resources without settings.
 const NO_CONFIG: &ConfigMap = &ConfigMap::new();
 
 impl MetadataImage {
-    /// The end of the log that this is the replay of.
+    /// Returns the offset up to which the metadata log has been replayed, which is the offset of the next
+    /// record.
     pub const fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// The cluster's id; `None` before the first record.
+    /// Returns the cluster id, or `None` before the first record.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
     }
 
-    /// The topic of this name.
+    /// Returns the topic with this name.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(name)
     }
 
-    /// The topic of this id.
+    /// Returns the topic with this id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.get(self.names.get(&id)?)
     }
 
-    /// All topics in the order of their names.
+    /// Iterates over all topics in name order.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.values()
     }
 
-    /// The topics of this and later names.
+    /// Iterates in name order over the topics whose names are at least `name`.
     pub(crate) fn topics_from(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.iter_from(name).map(|(_, topic)| topic)
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// A partition by its topic's id.
+    /// Returns the state of a partition, or `None` if the partition does not exist.
     pub fn partition(&self, partition: TopicPartition) -> Option<&PartitionState> {
         self.topic_by_id(partition.topic_id)?.partitions.get(&partition.partition)
     }
 
-    /// What the object store holds of a partition. Once it has a pointer, it keeps one.
+    /// Returns the partition's manifest pointer, which describes its data in the object store. A partition
+    /// never loses its pointer once it has one.
     pub fn pointer(&self, partition: TopicPartition) -> Option<&Pointer> {
         self.pointers.get(&partition)
     }
 
-    /// All pointers, by topic id and partition.
+    /// Iterates over all manifest pointers, ordered by topic id and partition.
     pub fn pointers(&self) -> impl Iterator<Item = (TopicPartition, &Pointer)> {
         self.pointers.iter().map(|(partition, pointer)| (*partition, pointer))
     }
 
-    /// The number that the controller drew when it first had an object store. People can give two clusters one id, but not this.
+    /// Returns the random number that the controller generated when it first had an object store. It
+    /// distinguishes clusters to which operators gave the same cluster id.
     pub const fn store_mark(&self) -> Option<u64> {
         self.store_mark
     }
 
-    /// The claim on the object store under which this cluster was restored; 0 if it never was.
+    /// Returns the generation of the object store's ownership marker under which this cluster was restored, or
+    /// 0 if it was never restored.
     pub const fn restored_generation(&self) -> u32 {
         self.restored_generation
     }
 
-    /// The cluster's lease on its object store.
+    /// Returns the cluster's lease on its object store.
     pub fn store_lease(&self) -> &super::StoreLease {
         &self.store_lease
     }
 
-    /// Records that lead from what `before` knows of the cluster's claim to what this image does.
+    /// Returns the records that bring the store mark, restored generation and store lease from their values in
+    /// `before` to those in this image.
     pub(super) fn claim_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let (None, Some(mark)) = (before.store_mark, self.store_mark) {
@@ -152,106 +162,113 @@ impl MetadataImage {
         records
     }
 
-    /// Another topic whose name would be this one's in metrics.
+    /// Returns another topic whose name collides with `name` in metrics, where '.' and '_' are equivalent.
     pub(crate) fn colliding_topic(&self, name: &str) -> Option<&str> {
         self.collisions.get(&collision_key(name)?).map(|other| &**other).filter(|other| *other != name)
     }
 
-    /// The registration of a broker.
+    /// Returns the registration of a broker, or `None` if the broker is not registered.
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<BrokerRegistration>> {
         self.brokers.get(&id)
     }
 
-    /// The last registration of a broker under which it may have led or been in an ISR. It is the present one, unless that
-    /// was never let in: then nothing was promised on its word, and its process may never have heard of it.
+    /// Returns the last broker epoch in which a broker may have been a leader or ISR member. This is the
+    /// current epoch, unless the current registration has never been unfenced: nothing then depends on that
+    /// registration, and the broker may never have learned its epoch.
     pub(crate) fn served_epoch(&self, id: BrokerId) -> Option<BrokerEpoch> {
         let before = self.never_let_in.get(&id).copied();
         before.or_else(|| self.broker(id).map(|registration| registration.epoch))
     }
 
-    /// All registered brokers in the order of their ids.
+    /// Iterates over all registered brokers in id order.
     pub fn brokers(&self) -> impl Iterator<Item = (BrokerId, &Arc<BrokerRegistration>)> {
         self.brokers.iter().map(|(id, registration)| (*id, registration))
     }
 
-    /// Whether a broker's replica can neither lead nor be in an ISR, because its log failed in the broker's present life.
+    /// Whether a broker's replica can neither lead nor be in the ISR, because its log failed during the
+    /// broker's current registration.
     pub fn is_failed(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.failures.contains(partition, broker)
     }
 
-    /// All replicas of which [`MetadataImage::is_failed`] holds.
+    /// Returns all replicas for which [`MetadataImage::is_failed`] is true.
     #[cfg(test)]
     pub(crate) fn failed_replicas(&self) -> impl Iterator<Item = (TopicPartition, BrokerId)> {
         let failed = self.failures.iter().filter(|(_, _, health)| health.is_failed);
         failed.map(|(partition, broker, _)| (partition, broker))
     }
 
-    /// What is set for a resource.
+    /// Returns the dynamic settings that are set directly on `resource`.
     pub fn config(&self, resource: &ConfigResource) -> &ConfigMap {
         self.configs.get(resource).map_or(NO_CONFIG, |config| config)
     }
 
-    /// Every resource for which something is set.
+    /// Iterates over the resources that have at least one dynamic setting.
     pub(crate) fn config_resources(&self) -> impl Iterator<Item = &ConfigResource> {
         self.configs.iter().map(|(resource, _)| resource)
     }
 
-    /// Every client quota.
+    /// Iterates over all client quota entities and their quota values.
     pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &SortedMap<String, f64>)> {
         self.quotas.iter().map(|(entity, values)| (entity, &**values))
     }
 
-    /// The quotas of exactly this entity.
+    /// Returns the quotas set on exactly this entity, without falling back to default entities.
     pub fn quota(&self, entity: &QuotaEntity) -> Option<&SortedMap<String, f64>> {
         self.quotas.get(entity).map(|values| &**values)
     }
 
-    /// Rules, credentials and delegation tokens.
+    /// Returns the cluster's ACLs, SCRAM credentials and delegation tokens.
     pub const fn security(&self) -> &Security {
         &self.security
     }
 
-    /// The mirrors of other clusters.
+    /// Returns the mirrors that copy other clusters into this cluster.
     pub const fn mirrors(&self) -> &Mirrors {
         &self.mirrors
     }
 
-    /// The finalized features (KIP-584).
+    /// Iterates over the finalized features and their levels (KIP-584).
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
     }
 
-    /// The finalized level of a feature; 0 if it has none.
+    /// Returns the finalized level of a feature, or 0 if the feature is not finalized.
     pub fn level(&self, feature: &str) -> i16 {
         self.features.get(feature).copied().unwrap_or_default()
     }
 
-    /// Whether every node reads that a replica's log failed, so that it may be written (see [`FORMAT_FEATURE`]).
+    /// Whether the finalized [`FORMAT_FEATURE`] level allows records of failed replica logs, so that every node
+    /// can read them.
     pub fn takes_replica_health(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_REPLICA_HEALTH
     }
 
-    /// Whether every node reads settings of clients' metrics, so that they may be written (see [`FORMAT_FEATURE`]).
+    /// Whether the finalized [`FORMAT_FEATURE`] level allows client metrics settings, so that every node can
+    /// read them.
     pub(crate) fn takes_client_metrics(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_CLIENT_METRICS
     }
 
-    /// Whether every node can run the schema registry, so that its topic may be created (see [`FORMAT_FEATURE`]).
+    /// Whether the finalized [`FORMAT_FEATURE`] level guarantees that every node can run the schema registry,
+    /// so that its topic may be created.
     pub fn takes_schemas(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_SCHEMAS
     }
 
-    /// Whether every node reads pointers into an object store, so that they may be written (see [`FORMAT_FEATURE`]).
+    /// Whether the finalized [`FORMAT_FEATURE`] level allows manifest pointers, so that every node can read
+    /// them.
     pub fn takes_pointers(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_TIERING
     }
 
-    /// The first producer id that is not given out.
+    /// Returns the first producer id that has not been allocated.
     pub const fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 
-    /// The settings of a broker by who made them; `fixed` are those of its file, environment and command line.
+    /// Returns a broker's settings, layered by source. `fixed` contains the static settings from its file,
+    /// environment and command line.
     pub fn layers<'a>(&'a self, broker: BrokerId, fixed: &'a ConfigMap) -> Layers<'a> {
         Layers {
             dynamic: self.config(&ConfigResource::Broker(broker)),
@@ -260,7 +277,7 @@ impl MetadataImage {
         }
     }
 
-    /// The effective settings of a topic as a broker with these `fixed` settings sees it.
+    /// Returns the effective settings of a topic on a broker with the static settings `fixed`.
     pub fn topic_config(&self, broker: BrokerId, fixed: &ConfigMap, topic: TopicId) -> TopicConfig {
         let settings = self.config(&ConfigResource::Topic(topic));
         let config = TopicConfig::resolve(&self.layers(broker, &self.agreed_instead_of(fixed)), settings);
@@ -270,7 +287,7 @@ impl MetadataImage {
         }
     }
 
-    /// The effective settings of a share group as a broker with these `fixed` settings sees them.
+    /// Returns the effective settings of a share group on a broker with the static settings `fixed`.
     pub fn share_group_config(
         &self,
         broker: BrokerId,
@@ -281,15 +298,16 @@ impl MetadataImage {
         ShareGroupConfig::resolve(&self.layers(broker, fixed), own)
     }
 
-    /// The effective settings of a broker with these `fixed` settings.
+    /// Returns the effective settings of a broker with the static settings `fixed`.
     pub fn broker_config(&self, broker: BrokerId, fixed: &ConfigMap) -> BrokerConfig {
         BrokerConfig::resolve(&self.layers(broker, &self.agreed_instead_of(fixed)))
     }
 
-    /// Takes one record.
+    /// Applies one record to the image and advances its offset.
     ///
     /// # Panics
-    /// If the record contradicts those before it: plans never do, so this log is not the controller's.
+    /// Panics if the record contradicts earlier records. The controller never plans such a record, so the log
+    /// cannot have come from it.
     pub fn replay(&mut self, record: &Record) {
         match record {
             Record::Cluster { id } => {
@@ -324,17 +342,17 @@ impl MetadataImage {
             Record::Security(record) => self.security.replay(record),
             Record::Mirror(record) => self.mirrors.replay(record),
             Record::Pointer { partition, pointer } => {
-                assert!(self.partition(*partition).is_some(), "there is no {partition:?}");
+                assert!(self.partition(*partition).is_some(), "{partition:?} does not exist");
                 self.pointers.insert(*partition, *pointer);
             }
             Record::StoreMark { mark } => {
-                assert!(self.store_mark.is_none(), "the cluster's mark was drawn twice");
+                assert!(self.store_mark.is_none(), "the cluster's store mark was set twice");
                 self.store_mark = Some(*mark);
             }
             Record::Restored { generation } => self.restored_generation = *generation,
             Record::StoreLease(lease) => self.store_lease = Arc::new(lease.clone()),
             Record::ProducerIds { next } => {
-                assert!(*next >= self.next_producer_id, "producer ids were given out twice");
+                assert!(*next >= self.next_producer_id, "producer ids were allocated twice");
                 self.next_producer_id = *next;
             }
             Record::Feature { name, level: 0 } => {
@@ -351,12 +369,13 @@ impl MetadataImage {
         self.offset = self.offset.plus(1);
     }
 
-    /// Passes over records of the quorum itself, which take offsets in the log and are no metadata.
+    /// Advances the offset past the quorum's own control records, which occupy log offsets but contain no
+    /// metadata.
     pub fn pass(&mut self, records: i64) {
         self.offset = self.offset.plus(records);
     }
 
-    /// The image after these records.
+    /// Returns a copy of this image with `records` replayed onto it.
     #[must_use]
     pub fn replayed<'a>(&self, records: impl IntoIterator<Item = &'a Record>) -> Self {
         let mut image = self.clone();
@@ -366,7 +385,8 @@ impl MetadataImage {
         image
     }
 
-    /// Records whose replay is this image: a snapshot. Its own offset is lost; see [`MetadataImage::restore`].
+    /// Returns a snapshot: records that recreate this image when replayed. The snapshot does not include the
+    /// image's offset; see [`MetadataImage::restore`].
     pub fn snapshot(&self) -> Vec<Record> {
         let mut records = Vec::new();
         records.extend(self.cluster_id.iter().map(|id| Record::Cluster { id: id.to_string() }));
@@ -409,16 +429,16 @@ impl MetadataImage {
         records
     }
 
-    /// The image of a snapshot that ends at `offset`.
+    /// Rebuilds an image from the records of a snapshot that ends at `offset`.
     pub fn restore<'a>(snapshot: impl IntoIterator<Item = &'a Record>, offset: Offset) -> Self {
         Self { offset, ..Self::default().replayed(snapshot) }
     }
 
-    /// Panics if the image contradicts itself.
+    /// Panics if the image is internally inconsistent.
     pub fn assert_invariants(&self) {
         assert_eq!(self.topics.len(), self.names.len(), "one id for each name");
         for topic in self.topics() {
-            assert_eq!(self.names.get(&topic.id), Some(&topic.name), "the id leads back to the name");
+            assert_eq!(self.names.get(&topic.id), Some(&topic.name), "the topic id maps to the topic's name");
             let indexes = topic.partitions.iter().map(|(index, _)| index.0);
             assert!(
                 indexes.eq(0..topic.partition_count()),
@@ -430,11 +450,11 @@ impl MetadataImage {
                 assert!(!state.isr.iter().any(is_failed), "no failed replica is in the ISR");
                 assert!(
                     state.isr.iter().all(|broker| state.replicas.contains(broker)),
-                    "the ISR are replicas"
+                    "the ISR is a subset of the replicas"
                 );
                 assert!(
                     state.elr.iter().all(|broker| state.replicas.contains(broker)),
-                    "the ELR are replicas"
+                    "the ELR is a subset of the replicas"
                 );
                 assert!(
                     !state.isr.iter().any(|broker| state.elr.contains(broker)),
@@ -448,14 +468,14 @@ impl MetadataImage {
         }
         for (partition, pointer) in self.pointers() {
             assert!(self.partition(partition).is_some(), "a pointer belongs to a partition");
-            assert!(pointer.is_consistent(), "the pointer of {partition:?} contradicts itself");
+            assert!(pointer.is_consistent(), "the pointer of {partition:?} is inconsistent");
         }
         self.mirrors.assert_invariants(|id| self.names.contains_key(&id));
         for resource in self.config_resources() {
             if let ConfigResource::Topic(id) = resource {
                 assert!(self.names.contains_key(id), "settings belong to a topic");
             }
-            assert!(!self.config(resource).is_empty(), "what has no settings is not kept");
+            assert!(!self.config(resource).is_empty(), "resources without settings are removed");
         }
     }
 
@@ -471,7 +491,7 @@ impl MetadataImage {
             self.topics.insert(name.clone(), Arc::new(topic)).is_none(),
             "topic {name} was created twice"
         );
-        assert!(self.names.insert(id, name.clone()).is_none(), "topic id {id} was given twice");
+        assert!(self.names.insert(id, name.clone()).is_none(), "topic id {id} was assigned twice");
         if let Some(key) = collision_key(&name) {
             self.collisions.insert(key, name);
         }
@@ -479,7 +499,7 @@ impl MetadataImage {
 
     fn replay_remove_topic(&mut self, id: TopicId) {
         let name = self.names.remove(&id).unwrap_or_else(|| panic!("no topic has the id {id}"));
-        let topic = self.topics.remove(&name).expect("the id leads to a topic");
+        let topic = self.topics.remove(&name).expect("every known topic id has a topic");
         for (index, _) in topic.partitions.iter() {
             self.pointers.remove(&at(id, index.0));
         }
@@ -493,8 +513,8 @@ impl MetadataImage {
 
     fn replay_partition_change(&mut self, partition: TopicPartition, state: &PartitionState) {
         let before = self.topic_mut(partition.topic_id).partitions.get_mut(&partition.partition);
-        let before = before.unwrap_or_else(|| panic!("there is no {partition:?}"));
-        assert!(before.partition_epoch < state.partition_epoch, "the epoch of {partition:?} rises");
+        let before = before.unwrap_or_else(|| panic!("{partition:?} does not exist"));
+        assert!(before.partition_epoch < state.partition_epoch, "the partition epoch of {partition:?} did not increase");
         assert!(before.leader_epoch <= state.leader_epoch, "the leader epoch of {partition:?} went back");
         *before = state.clone();
         self.failures.replicas_are(partition, &state.replicas);

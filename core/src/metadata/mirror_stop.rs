@@ -1,28 +1,31 @@
-//! Why the copy of a partition needs an operator. Leaders report it, and the metadata remember it.
+//! The reasons why a mirror stops copying a partition until an operator intervenes. Partition leaders report
+//! them, and the metadata records them.
 
 use crate::ids::Offset;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Why a partition is not copied any further.
+/// The reason why a mirror has stopped copying a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorStop {
-    /// From this offset on, the source has lost records that the copy has.
+    /// The source has lost records, starting at this offset, that the target has already copied.
     Diverged(Offset),
-    /// The source has no such topic or partition any more.
+    /// The topic or partition no longer exists at the source.
     Deleted,
-    /// The source has another topic of this name.
+    /// The source's topic was deleted and recreated under the same name.
     Recreated,
-    /// The batch at this offset cannot be copied, and why.
+    /// The batch at this offset cannot be copied, for the reason in the string.
     Unreadable(Offset, String),
-    /// The source has compacted from this offset on, after the copy was behind for longer than `delete.retention.ms`.
+    /// The copy lagged for longer than `delete.retention.ms`, and the source has compacted from this offset
+    /// onwards, so tombstones may be missing.
     Outdated(Offset),
-    /// The source has deleted the offsets from here on before they were copied, and a transaction of the copy is open.
+    /// The source deleted the records from this offset onwards before they were copied, while a transaction is
+    /// open in the copy.
     Overtaken(Offset),
 }
 
 impl MirrorStop {
-    /// One word for tables, JSON and metrics.
+    /// Returns the stop reason's one-word label for tables, JSON and metrics.
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Diverged(_) => "diverged",

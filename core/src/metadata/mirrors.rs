@@ -1,6 +1,7 @@
-//! Mirrors in the metadata: which topics are copies of another cluster's, and how that cluster is reached.
+//! The metadata of mirrors: which topics are copies of a source cluster's topics, and how to connect to that
+//! cluster.
 //!
-//! The crate `highwater-mirror` decides what is written here.
+//! The `highwater-mirror` crate plans the records that change this state.
 
 use super::cow_map::CowMap;
 use super::features::{FORMAT_FEATURE, FORMAT_MIRROR_OPTIONS};
@@ -14,183 +15,208 @@ use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A live copy of another cluster, its source.
+/// The definition of a mirror, which continuously copies a source cluster into this (target) cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
-    /// Brokers of the source, as `host:port`, separated by commas.
+    /// The source cluster's bootstrap brokers, as a comma-separated list of `host:port`.
     pub bootstrap: String,
-    /// The client's settings for TLS and login, in postcard.
+    /// The TLS and authentication settings for connecting to the source, encoded with postcard.
     pub client: Secret,
-    /// The source's id. Another cluster at the same address is not copied.
+    /// The source's cluster id. The mirror does not copy from a different cluster at the same address.
     pub cluster_id: String,
-    /// A regular expression for the whole names of the topics to copy.
+    /// A regular expression that selects the topics to copy. It must match the entire topic name.
     pub topics: String,
-    /// The same for groups.
+    /// A regular expression that selects the groups to copy. It must match the entire group id.
     pub groups: String,
-    /// Whether ACLs and quotas are copied.
+    /// Whether the mirror copies ACLs and quotas.
     pub copies_rules: bool,
-    /// Whether our own retention deletes records, instead of the source's.
+    /// Whether the target cluster's own retention deletes records, instead of following deletions at the
+    /// source.
     pub keeps_longer: bool,
-    /// The most that one broker of ours fetches.
+    /// The maximum rate at which each target broker fetches from the source; `None` for no limit.
     pub bytes_per_second_max: Option<u64>,
-    /// How often topics, settings and the offsets of groups are copied.
+    /// The interval at which the mirror copies topics, settings and group offsets, in milliseconds.
     pub interval_ms: u32,
-    /// Whether nothing at all is copied for now.
+    /// Whether all copying by this mirror is paused.
     pub is_paused: bool,
-    /// The schema registry of the source, if it is copied. Its login is among the client's settings.
+    /// The URL of the source's schema registry, if the mirror copies schemas. The registry's credentials are
+    /// part of `client`.
     pub schemas_url: Option<String>,
 }
 
-/// The options of a mirror that need [level 7](MetadataImage::takes_mirror_options).
+/// The options of a mirror that require [metadata format level 7](MetadataImage::supports_mirror_options).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorOptions {
-    /// A regular expression for the topics that stay behind although [`Mirror::topics`] matches them. It may be empty.
+    /// A regular expression for topics that are not copied even though [`Mirror::topics`] matches them. May be
+    /// empty.
     pub excluded_topics: String,
-    /// The same for groups.
+    /// A regular expression for groups that are not copied even though [`Mirror::groups`] matches them. May be
+    /// empty.
     pub excluded_groups: String,
-    /// The same for ACLs, by their principals or by the names of their resources.
+    /// A regular expression for ACLs that are not copied, matched against their principals and resource names.
+    /// May be empty.
     pub excluded_acls: String,
-    /// The settings of topics and groups that this cluster decides by itself.
+    /// The names of topic and group settings that the mirror does not copy, so that the target cluster controls
+    /// them.
     pub excluded_settings: Vec<String>,
-    /// Whether its topics are tiered here.
+    /// Whether the mirror's topics use tiered storage in the target cluster.
     pub tiers: bool,
 }
 
-/// The offsets of one partition that the source deleted before they were copied.
+/// The offsets of one partition that the source deleted before the mirror could copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedOffsets {
     pub partition: PartitionIndex,
-    /// How many, without those that the operator has accepted.
+    /// The number of missed offsets, excluding those whose loss the operator has accepted.
     pub count: i64,
-    /// The last such offsets: the first, and the one behind the last.
+    /// The most recently missed range of offsets: inclusive start and exclusive end.
     pub last: (Offset, Offset),
 }
 
-/// A topic that a mirror has created.
+/// The mirroring state of a topic that a mirror created in this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopic {
-    /// The mirror's name.
+    /// The name of the mirror that created the topic.
     pub mirror: String,
-    /// The topic's id at the source; zero if the source has no ids.
+    /// The topic's id in the source cluster; zero if the source has no topic ids.
     pub source_id: TopicId,
-    /// Who writes to it.
+    /// The topic's mirroring phase, which determines whether the mirror or producers write to it.
     pub phase: MirrorPhase,
-    /// Whether its records are not copied for now.
+    /// Whether the copying of this topic's records is paused.
     pub is_paused: bool,
-    /// Whether the mirror has denied writes at the source by an ACL. That rule must not be copied.
+    /// Whether the mirror has created an ACL at the source that denies writes to the topic. That ACL must not
+    /// be copied.
     pub is_fenced: bool,
-    /// Rises with each `resume`, so that stopped partitions try again.
+    /// A counter that each `highwater mirror resume` increments, so that stopped partitions retry.
     pub attempt: u32,
-    /// When all partitions had everything, at least. It is renewed only now and then. `None` after the operator has accepted
-    /// that tombstones may be missing.
+    /// A time at which all partitions were fully caught up with the source. It is updated only occasionally.
+    /// `None` after the operator has accepted that tombstones may be missing.
     pub current_at: Option<Timestamp>,
-    /// The last cut that the operator has ordered in each partition.
+    /// The latest truncation that the operator has requested for each partition.
     pub cuts: Vec<MirrorCut>,
 }
 
-/// Who writes to a mirror topic.
+/// The phase of a mirror topic, which determines whether the mirror or producers write to it.
+///
+/// A topic starts in `Copying`. `promote` moves it through `Promoting` to `Promoted`. `failover` moves it from
+/// `Copying` or `Promoting` through `FailingOver` to `FailedOver`. From `Promoting` and `FailingOver` it can
+/// still return to `Copying`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorPhase {
-    /// The mirror alone.
+    /// Only the mirror writes to the topic.
     Copying,
-    /// The mirror, while `promote` waits. Producers are told to try again.
+    /// The mirror still writes, while `promote` waits for the copy to catch up. Producers receive a retriable
+    /// error.
     Promoting,
-    /// Nobody, while `failover` asks what is missing. Producers are told to try again.
+    /// Nothing writes to the topic, while `failover` determines which records are missing. Producers receive a
+    /// retriable error.
     FailingOver,
-    /// Producers. Nothing was missing, and the partitions had these ends.
+    /// Producers write to the topic, and no source records were missing. Contains each partition's end offset
+    /// at the promotion.
     Promoted(Vec<Offset>),
-    /// Producers. Records of the source may be missing. The partitions had these ends, as far as their leaders told.
+    /// Producers write to the topic, and source records may be missing. Contains each partition's end offset at
+    /// the failover, or `None` if its leader did not report it.
     FailedOver(Vec<Option<Offset>>),
 }
 
-/// An order to cut a partition's copy.
+/// An operator's request to truncate the copy of a mirrored partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorCut {
     pub partition: PartitionIndex,
-    /// The leader epoch that began with the order. A log that has batches of it, or of a later one, was cut already.
+    /// The leader epoch that started with this request. A log that contains batches of this or a later epoch
+    /// has already been truncated.
     pub leader_epoch: LeaderEpoch,
-    /// The new end.
+    /// The log end offset after the truncation.
     pub to: Offset,
 }
 
-/// A rule that a mirror has brought. Only those are removed when the source removes them.
+/// An ACL, quota or setting that a mirror has copied, or a fact that governs how it copies them. When the
+/// source removes a rule, the mirror removes the target's rule only if it is recorded as copied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CopiedRule {
     Acl(Acl),
-    /// One quota of some clients, by its key.
+    /// A copied client quota, identified by its entity and key.
     Quota(QuotaEntity, String),
-    /// A quota or a group's setting, by its key, with the value that was copied. Another value was set here. From level 7 on.
+    /// A copied client quota or group setting: its owner, key and copied value. If the current value differs,
+    /// it was set in the target cluster. Requires metadata format level 7.
     Value(ValueOwner, String, String),
-    /// The rule that it [only adds](Mirrors::only_adds), left to it by a deleted mirror of the same source. From level 7 on.
+    /// Marks the mirror as [add-only](MirrorsImage::is_add_only), inherited from a deleted mirror of the same
+    /// source. Requires metadata format level 7.
     OnlyAdds,
-    /// A deleted mirror of the same source has let producers into this topic. From level 7 on.
+    /// A deleted mirror of the same source has opened this topic to producers. Requires metadata format level 7.
     Promoted(TopicId),
-    /// This group consumes this topic here, so the source cannot take its permissions away. From level 7 on.
+    /// This group consumes this topic in the target cluster, so changes at the source must not revoke its
+    /// permissions. Requires metadata format level 7.
     Consumer(String, TopicId),
-    /// Its topics rely on this cluster's default for this setting, which had this value. From level 7 on.
+    /// The mirror's topics rely on the target cluster's default for a setting. Contains the setting's name and
+    /// the default's recorded value. Requires metadata format level 7.
     Default(String, String),
 }
 
-/// Whose value a mirror has copied.
+/// The entity to which a quota or setting that a mirror copied belongs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ValueOwner {
-    /// It is a quota of these clients.
+    /// The copied value is a quota of this client entity.
     Clients(QuotaEntity),
-    /// It is a setting of this group.
+    /// The copied value is a setting of this group.
     Group(String),
 }
 
-/// Why the offsets that a group has committed here may make it skip records.
+/// The reason why the offsets that a group has committed in the target cluster may make it skip records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Doubt {
-    /// It has committed in both clusters, in an unknown order. That ends when it goes on only here.
+    /// The group has committed in both clusters, in an unknown order. The conflict ends when the group
+    /// continues only in the target.
     BothSides,
-    /// It has stopped here, and gone on at the source.
+    /// The group stopped in the target cluster and continued at the source.
     Returned,
-    /// `resume --truncate` has dropped records that it had read.
+    /// `highwater mirror resume --truncate` dropped records that the group had already read.
     Truncated,
 }
 
-/// The doubts by group and topic.
+/// The offset conflicts of one mirror, keyed by group id and topic name.
 pub type Doubts = SortedMap<(String, String), Doubt>;
 
-/// A change of the mirrors.
+/// A metadata record that changes the state of mirrors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorRecord {
-    /// The mirror of this name was created, changed or deleted. Its topics are released before.
+    /// Creates, updates or (with `None`) deletes the named mirror. Its topics must be released before it is
+    /// deleted.
     Mirror(String, Option<Box<Mirror>>),
-    /// A topic belongs to a mirror, or no longer.
+    /// Sets a topic's mirroring state, or (with `None`) releases the topic from its mirror.
     Topic(TopicId, Option<Box<MirrorTopic>>),
-    /// The mirror of this name has brought a rule, or no longer answers for it.
+    /// Records that the named mirror has copied a rule (`true`), or no longer manages the rule (`false`).
     Rule(String, CopiedRule, bool),
-    /// The mirror of this name has other options. This kind and the following ones need level 7.
+    /// Replaces the options of the named mirror. This and all later variants require metadata format level 7.
     Options(String, Box<MirrorOptions>),
-    /// All that a mirror topic has missed, in the order of its partitions.
+    /// Replaces the missed offsets of a mirror topic, sorted by partition.
     Missed(TopicId, Vec<MissedOffsets>),
-    /// All doubts about the groups of the mirror of this name.
+    /// Replaces the offset conflicts of the named mirror's groups.
     Doubts(String, Doubts),
-    /// All partitions of a mirror topic that have stopped, in order.
+    /// Replaces the list of a mirror topic's stopped partitions, sorted by partition.
     Stopped(TopicId, Vec<(PartitionIndex, MirrorStop)>),
 }
 
-/// What a mirror topic's settings have to say of its mirror.
+/// The facts about a topic's mirror that affect the topic's effective settings while it is read-only for
+/// producers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorRole {
-    /// The mirror's name.
+    /// The name of the mirror that writes to the topic.
     pub name: String,
-    /// Whether producers will soon be let in.
+    /// Whether a promotion or failover is in progress, so that producers will soon be able to write.
     pub is_opening: bool,
-    /// Whether our own retention deletes records.
+    /// Whether the target cluster's own retention deletes records, instead of following deletions at the
+    /// source.
     pub keeps_longer: bool,
 }
 
-/// All mirrors of a cluster.
+/// The part of the metadata image that describes all mirrors and their topics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Mirrors {
     by_name: CowMap<String, Arc<Mirror>>,
     topics: CowMap<TopicId, Arc<MirrorTopic>>,
     rules: CowMap<(String, CopiedRule), ()>,
-    // These four have no entry that is equal to the default.
+    // The following four maps store no entry whose value equals the default.
     options: CowMap<String, Arc<MirrorOptions>>,
     missed: CowMap<TopicId, Arc<Vec<MissedOffsets>>>,
     doubts: CowMap<String, Arc<Doubts>>,
@@ -198,29 +224,31 @@ pub struct Mirrors {
 }
 
 impl MetadataImage {
-    /// Whether mirrors can have [options](MirrorOptions), remember what they have missed, and compare the offsets of groups.
+    /// Whether the finalized metadata format level allows [mirror options](MirrorOptions), records of missed
+    /// offsets, and the comparison of group offsets.
     pub fn takes_mirror_options(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_MIRROR_OPTIONS
     }
 }
 
-/// How a setting of a mirror topic follows its source.
+/// The policy by which a setting of a mirror topic follows the setting at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingRule {
-    /// It has the source's value, and cannot be changed here.
+    /// The setting always has the source's value, and cannot be changed in the target cluster.
     Follows,
-    /// It is a limit of retention or compaction that only rises, by the source or here.
+    /// The setting is a retention or compaction limit that either cluster may raise but neither may lower.
     OnlyRises,
-    /// It gets the source's value when the topic is created, and is this cluster's from then on.
+    /// The setting is copied from the source when the topic is created. After that, the target cluster controls
+    /// it.
     Once,
-    /// The operator has excluded it.
+    /// The operator has excluded the setting from copying.
     Excluded,
-    /// It speaks of one cluster's brokers or object store, so each cluster keeps its own.
+    /// The setting refers to one cluster's brokers or object store, so each cluster has its own value.
     Local,
 }
 
 impl SettingRule {
-    /// The settings that decide which records are deleted.
+    /// The topic settings that determine which records are deleted.
     pub const DELETING: [&str; 6] = [
         "cleanup.policy",
         "delete.retention.ms",
@@ -230,7 +258,8 @@ impl SettingRule {
         "retention.ms",
     ];
 
-    /// Whether a mirror topic keeps the `old` value when this cluster gets a `new` default.
+    /// Whether a mirror topic must retain the `old` value of a setting when the target cluster's default
+    /// changes to `new`.
     pub fn resists_default(self, old: &str, new: &str) -> bool {
         match self {
             Self::Follows | Self::Once => old != new,
@@ -239,7 +268,7 @@ impl SettingRule {
         }
     }
 
-    /// The rule for the setting of this name.
+    /// Returns the rule for the topic setting `name`.
     pub fn of(name: &str, keeps_longer: bool, options: &MirrorOptions) -> Self {
         let is_local = name.ends_with(".throttled.replicas")
             || name.starts_with("remote.")
@@ -247,7 +276,8 @@ impl SettingRule {
         match name {
             _ if is_local => Self::Local,
             _ if options.excluded_settings.iter().any(|excluded| excluded == name) => Self::Excluded,
-            // People empty a topic by these, and that must not reach a copy that keeps records longer.
+            // Operators lower these settings to empty a topic, which must not affect a copy with its own
+            // retention.
             "retention.ms" | "retention.bytes" | "min.compaction.lag.ms" | "max.compaction.lag.ms"
                 if keeps_longer =>
             {
@@ -260,66 +290,69 @@ impl SettingRule {
     }
 }
 
-/// Whether a value of a [limit](SettingRule::OnlyRises) keeps less than another one. A negative one is no limit.
+/// Whether `value` is a lower [retention or compaction limit](SettingRule::IncreaseOnly) than `other`. A
+/// negative value means unlimited.
 pub fn keeps_less(value: &str, other: &str) -> bool {
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
     limit(value) < limit(other)
 }
 
 impl MirrorPhase {
-    /// Whether producers write to the topic.
+    /// Whether the topic has been promoted or failed over, so that producers write to it.
     pub const fn is_own(&self) -> bool {
         matches!(self, Self::Promoted(_) | Self::FailedOver(_))
     }
 }
 
 impl Mirrors {
-    /// Whether there is no mirror.
+    /// Whether the cluster has no mirrors.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }
 
-    /// The mirror of this name.
+    /// Returns the mirror with this name.
     pub fn get(&self, name: &str) -> Option<&Arc<Mirror>> {
         self.by_name.get(name)
     }
 
-    /// All mirrors, in the order of their names.
+    /// Iterates over all mirrors in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<Mirror>)> {
         self.by_name.iter().map(|(name, mirror)| (name.as_str(), mirror))
     }
 
-    /// What is known of a topic that a mirror has created. It stays after a promotion, until the mirror is deleted.
+    /// Returns the mirroring state of a topic that a mirror created. The state remains after a promotion, until
+    /// the mirror is deleted.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<MirrorTopic>> {
         self.topics.get(&id)
     }
 
-    /// The topics of one mirror.
+    /// Iterates over the topics of the named mirror.
     pub fn topics_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (TopicId, &'a Arc<MirrorTopic>)> {
         self.topics.iter().filter(move |(_, topic)| topic.mirror == name).map(|(id, topic)| (*id, topic))
     }
 
-    /// The rules that one mirror has brought.
+    /// Iterates over the rules that the named mirror has copied.
     pub fn rules_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a CopiedRule> {
         self.rules.iter().filter(move |((mirror, _), ())| mirror == name).map(|((_, rule), ())| rule)
     }
 
-    /// The options of one mirror.
+    /// Returns the options of the named mirror, or the defaults if none are set.
     pub fn options(&self, name: &str) -> Arc<MirrorOptions> {
         self.options.get(name).cloned().unwrap_or_default()
     }
 
-    /// What a mirror topic has missed, in the order of its partitions.
+    /// Returns the offsets that the source deleted before they were copied into a mirror topic, sorted by
+    /// partition.
     pub fn missed(&self, id: TopicId) -> &[MissedOffsets] {
         self.missed.get(&id).map_or(&[], |missed| missed)
     }
 
-    /// The partitions of a mirror topic that have stopped, in order.
+    /// Returns the stopped partitions of a mirror topic with their stop reasons, sorted by partition.
     pub fn stopped(&self, id: TopicId) -> &[(PartitionIndex, MirrorStop)] {
         self.stopped.get(&id).map_or(&[], |stopped| stopped)
     }
 
-    /// The other mirrors that have the same source as this one.
+    /// Returns the names of the other mirrors that have the same source cluster as the named mirror.
     pub fn siblings<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let source = self.get(name).map(|mirror| &mirror.cluster_id);
         self.iter()
@@ -327,8 +360,9 @@ impl Mirrors {
             .map(|(other, _)| other)
     }
 
-    /// Whether applications have moved here from this mirror's source, by any mirror. Taking the old cluster apart must not take
-    /// their ACLs, quotas and schemas away then.
+    /// Whether the named mirror may only add ACLs, quotas and schemas, and never remove them. This applies once
+    /// applications have moved from its source to this cluster through any mirror, so that dismantling the
+    /// source does not remove what they need.
     pub fn only_adds(&self, name: &str) -> bool {
         self.siblings(name).chain([name]).any(|mirror| {
             self.rules.contains_key(&(mirror.to_owned(), CopiedRule::OnlyAdds))
@@ -336,12 +370,13 @@ impl Mirrors {
         })
     }
 
-    /// The doubts about the groups of one mirror.
+    /// Returns the offset conflicts of the named mirror's groups.
     pub fn doubts(&self, name: &str) -> Arc<Doubts> {
         self.doubts.get(name).cloned().unwrap_or_default()
     }
 
-    /// The mirror that alone writes to a topic, if one does.
+    /// Returns the mirror's role for a topic to which only that mirror may write. Returns `None` for ordinary,
+    /// promoted and failed-over topics.
     pub fn role_of(&self, id: TopicId) -> Option<MirrorRole> {
         let topic = self.topic(id).filter(|topic| !topic.phase.is_own())?;
         Some(MirrorRole {
@@ -387,7 +422,7 @@ impl Mirrors {
         self.stopped.remove(&id);
     }
 
-    /// Records that lead from `before` to this state.
+    /// Returns the records that transform `before` into this state.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<MirrorRecord> {
         let mut records = Vec::new();
         for (name, mirror) in self.iter() {
@@ -439,7 +474,7 @@ impl Mirrors {
         }
         let mut names =
             self.options.iter().map(|(name, _)| name).chain(self.doubts.iter().map(|(name, _)| name));
-        assert!(names.all(|name| self.get(name).is_some()), "options and groups have their mirror");
+        assert!(names.all(|name| self.get(name).is_some()), "options and offset conflicts belong to an existing mirror");
         assert!(
             self.missed.iter().all(|(id, _)| self.topic(*id).is_some()),
             "only mirror topics miss offsets"
@@ -448,6 +483,7 @@ impl Mirrors {
     }
 }
 
+/// Stores `value` under `key`, or removes the entry if `value` equals the default.
 fn set<K: Clone + Ord, V: Clone + Default + PartialEq>(map: &mut CowMap<K, Arc<V>>, key: &K, value: &V) {
     if *value == V::default() {
         map.remove(key);

@@ -1,13 +1,14 @@
-//! The metadata of the cluster: topics, brokers, settings, quotas and producer ids, and the controller that changes
-//! them.
+//! The cluster's metadata (topics, brokers, settings, quotas and producer ids) and the controller that changes
+//! it.
 //!
-//! A [`Controller`] plans each change: from a request and the latest metadata it makes [`Record`]s and an answer. The
-//! records go to the metadata log. When they are committed, every node replays them into its [`MetadataImage`], and
-//! the answer leaves. Nothing else changes an image, so all nodes come to the same one.
+//! A [`Controller`] plans each change: from a request and the latest metadata, it produces [`Record`]s and a
+//! reply. The records are appended to the metadata log. Once they are committed, every node replays them into
+//! its [`MetadataImage`], and the reply is sent. Only replay changes an image, so all nodes converge on the
+//! same image.
 //!
-//! The functions that begin with `answer_` read a committed image and change nothing.
+//! Functions such as [`answer_metadata`] build responses from a committed image and change nothing.
 //!
-//! How records are committed is decided in [`crate::quorum`]. Neither a plan nor a replay depends on it.
+//! [`crate::quorum`] commits the records. Neither planning nor replay depends on how it does so.
 
 mod agreement;
 mod answer;

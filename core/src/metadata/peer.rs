@@ -1,11 +1,12 @@
-//! The messages between a broker and the active controller: registration, heartbeats, ISR changes, producer ids.
+//! The messages between a broker and the active controller: registration, heartbeats, ISR changes and producer
+//! ids.
 //!
-//! Each request carries the incarnation of the process that sends it and a number, and the reply repeats both. So a
-//! reply to an earlier process, or to a request that was given up, is recognised. The transport tells who sent a
-//! message. Replies tell committed state only.
+//! Each request carries the sender's incarnation id and a correlation id, and the reply repeats both. The
+//! broker can therefore recognise a reply to an earlier incarnation or to an abandoned request. The transport
+//! identifies the sender of each message. Replies report only committed state.
 //!
-//! The bytes are postcard, in the version of the frame. Enums and structs only grow at their end, a changed shape
-//! takes a new version, and the tests keep the bytes of each.
+//! Messages are encoded with postcard, and the frame carries their version. Only add variants and fields at the
+//! end. Any other change requires a new version, and the tests pin the bytes of each version.
 
 use super::disks::DiskFault;
 use super::records::{Endpoint, FeatureRange};
@@ -15,239 +16,252 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The version of these messages that this release writes, and the newest that it reads.
+/// The broker-controller message version that this release writes, and the newest version that it reads.
 pub const BROKER_MESSAGE_VERSION: u8 = 0;
 
-/// The most items in one message; more is refused before anything is done with them.
+/// The maximum number of items in one broker request. A larger request is rejected before any item is
+/// processed.
 pub(crate) const BROKER_MESSAGE_ITEMS_MAX: usize = 10_000;
 
-/// A request of a broker to the active controller.
+/// A broker's request to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRequest {
-    /// The process that asks (KIP-380).
+    /// The incarnation id of the broker process that sends the request (KIP-380).
     pub incarnation: [u8; 16],
-    /// The request's number within that process.
+    /// The correlation id, which is unique within the sender's incarnation.
     pub correlation: u64,
-    /// What it asks for.
+    /// The operation that the broker requests.
     pub body: BrokerRequestBody,
 }
 
-/// What a broker asks for.
+/// The operations that a broker can request from the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrokerRequestBody {
-    /// To be registered, or told the epoch under which it is.
+    /// Registers the broker, or returns its broker epoch if it is already registered.
     Register(RegisterBroker),
-    /// To be counted among the living.
+    /// Renews the broker's session with the controller.
     Heartbeat(BrokerHeartbeat),
-    /// To have the ISR of partitions changed that it leads (KIP-497).
+    /// Changes the ISR of partitions that the broker leads (KIP-497).
     AlterPartitions {
-        /// Its own registration.
+        /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
-        /// The changes, each decided by itself.
+        /// The ISR changes. The controller accepts or rejects each independently.
         items: Vec<AlterPartition>,
     },
-    /// A block of producer ids (KIP-730).
+    /// Allocates a block of producer ids to the broker (KIP-730).
     AllocateProducerIds {
-        /// Its own registration.
+        /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
     },
-    /// To have it known which logs failed, and which replicas were made anew after that.
+    /// Reports which of the broker's logs have failed, and which failed replicas have since been recreated.
     ReplicaHealth {
-        /// Its own registration.
+        /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
-        /// What is to be known, of each replica once.
+        /// The health reports, at most one per replica.
         items: Vec<ReplicaHealth>,
     },
-    /// To have the pointers of partitions changed that it leads; from [`FORMAT_TIERING`](super::FORMAT_TIERING) on.
+    /// Proposes new manifest pointers for partitions that the broker leads. Requires
+    /// [`FORMAT_TIERING`](super::FORMAT_TIERING).
     ProposePointers {
-        /// Its own registration.
+        /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
-        /// The changes, each decided by itself.
+        /// The proposed pointer changes. The controller accepts or rejects each independently.
         items: Vec<PointerProposal>,
     },
-    /// To have it known how its disk is; from level 7 on. The reply is [`BrokerReplyBody::ReplicaHealthNoted`].
+    /// Reports the health of the broker's disk. Requires metadata format level 7. The reply is
+    /// [`BrokerReplyBody::HealthRecorded`].
     DiskHealth(DiskReport),
 }
 
-/// How a broker's disk is.
+/// A broker's report to the controller on the health of its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
-    /// Its registration.
+    /// The sender's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Why it takes no records; `None` if it is well.
+    /// The reason why the disk cannot accept records; `None` if the disk is healthy.
     pub fault: Option<DiskFault>,
-    /// Logs that failed for lack of room, and are open again with all their records.
+    /// The logs that failed because the disk was full, and have been reopened with all their records.
     pub reopened: Vec<ReplicaHealth>,
 }
 
-/// How a replica is on the broker that tells.
+/// A broker's report on the health of one of its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaHealth {
     pub partition: TopicPartition,
-    /// Whether its log failed or is corrupt. If not, it was made anew and holds nothing of the log that failed.
+    /// Whether the replica's log has failed or is corrupt. `false` means that the replica was recreated empty,
+    /// or was reopened intact if it is listed in [`DiskReport::reopened`].
     pub is_failed: bool,
-    /// How often that has changed in this process. Requests arrive late and twice: what was said before is void.
+    /// The number of times that the replica's health has changed in this incarnation. Requests may be delayed
+    /// or duplicated, so a report with a higher number supersedes earlier reports.
     pub change: u32,
 }
 
-/// A broker's process announces itself.
+/// The request with which a broker process registers with the controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterBroker {
-    /// Its data directory, which one process at a time can hold.
+    /// The id of the broker's data directory, which only one process at a time can lock.
     pub directory_id: [u8; 16],
-    /// How it is reached, by listener; its peers' under the reserved name.
+    /// The broker's address for each listener. The address for peers uses a reserved listener name.
     pub endpoints: Vec<Endpoint>,
-    /// `broker.rack`
+    /// The broker's rack (`broker.rack`), if it is set.
     pub rack: Option<String>,
-    /// The levels of features that it can serve (KIP-584).
+    /// The feature levels that the broker supports (KIP-584).
     pub features: Vec<FeatureRange>,
-    /// The last broker epoch that a process of this directory has heard of, if nothing written since then can be lost:
-    /// each stopped in good order, or died alone while its machine went on (KIP-966).
+    /// The last broker epoch known to a process that used this data directory, provided that no writes since
+    /// then can have been lost: every such process either shut down cleanly or crashed while its machine kept
+    /// running (KIP-966). Otherwise `None`.
     pub clean_stop_of: Option<BrokerEpoch>,
 }
 
-/// A broker says that it lives.
+/// A broker's periodic liveness message to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerHeartbeat {
-    /// Its registration.
+    /// The sender's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The end of the metadata that it has applied.
+    /// The offset up to which the broker has applied the metadata log.
     pub metadata_offset: Offset,
-    /// It cannot serve yet, and wants to stay fenced.
+    /// Whether the broker cannot serve requests yet and asks to stay fenced.
     pub wants_fence: bool,
-    /// It wants to stop, and its partitions to be led by others first (KIP-841).
+    /// Whether the broker requests a controlled shutdown, in which other brokers first take over its
+    /// leaderships (KIP-841).
     pub wants_shutdown: bool,
 }
 
-/// A leader wants its partition's ISR changed, if nothing else has changed it since.
+/// A leader's request to change its partition's ISR. It succeeds only if the partition has not changed since
+/// the leader last saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartition {
     pub partition: TopicPartition,
-    /// The epoch of the leadership that wants it.
+    /// The leader epoch of the requesting leader.
     pub leader_epoch: LeaderEpoch,
-    /// The registration that it saw.
+    /// The partition epoch on which the leader based the change.
     pub partition_epoch: PartitionEpoch,
-    /// The new ISR, each member with the registration under which it caught up (KIP-903).
+    /// The new ISR, with the broker epoch in which each member caught up (KIP-903).
     pub isr: Vec<IsrMember>,
 }
 
-/// A member of an ISR and the life in which it became one.
+/// A member of a proposed ISR, with the broker epoch in which it caught up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IsrMember {
-    /// Which broker.
+    /// The id of the member's broker.
     pub id: BrokerId,
-    /// Its registration.
+    /// The broker epoch in which the member caught up with the leader.
     pub epoch: BrokerEpoch,
 }
 
 /// The controller's reply to a [`BrokerRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerReply {
-    /// Of the process that asked.
+    /// The incarnation id copied from the request.
     pub incarnation: [u8; 16],
-    /// Of the request.
+    /// The correlation id copied from the request.
     pub correlation: u64,
-    /// The reply itself.
+    /// The controller's result for the request.
     pub body: BrokerReplyBody,
 }
 
-/// What the controller replies.
+/// The controller's result for a broker's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrokerReplyBody {
-    /// Another node is the active controller, or none is; nothing was done.
+    /// The receiving node is not the active controller. The request had no effect.
     NotController,
-    /// The request as a whole is refused; nothing was done.
+    /// The controller rejected the entire request, which had no effect.
     Refused(BrokerRefusal),
     /// The broker is registered.
     Registered {
-        /// Under this epoch.
+        /// The broker epoch of the registration.
         broker_epoch: BrokerEpoch,
     },
-    /// What the committed metadata say of the broker.
+    /// The reply to a heartbeat: the broker's state in the committed metadata.
     Heartbeat(HeartbeatReply),
-    /// What became of each item of an `AlterPartitions`, in the order asked.
+    /// The result of each item of an `AlterPartitions` request, in request order.
     PartitionsAltered(Vec<Result<AlteredPartition, AlterPartitionRefusal>>),
-    /// A block of producer ids that nobody else has.
+    /// A block of producer ids allocated exclusively to the broker.
     ProducerIds {
-        /// The first of them.
+        /// The first producer id in the block.
         first: ProducerId,
-        /// How many.
+        /// The number of producer ids in the block.
         len: i64,
     },
-    /// What a `ReplicaHealth` said is committed, as far as there are such partitions.
+    /// The controller has committed a `ReplicaHealth` or `DiskHealth` report, ignoring partitions that do not
+    /// exist.
     ReplicaHealthNoted,
-    /// Each item of a `ProposePointers` is committed or refused. The metadata say which.
+    /// The controller has committed or rejected each item of a `ProposePointers` request. The broker learns the
+    /// outcomes from the metadata.
     PointersDecided,
 }
 
-/// What the committed metadata say of a broker that lives.
+/// The controller's reply to a heartbeat, which describes the broker's state in the committed metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatReply {
-    /// Whether it has applied its own registration.
+    /// Whether the broker has applied the metadata up to its own registration record.
     pub is_caught_up: bool,
-    /// Whether it is fenced.
+    /// Whether the broker is fenced.
     pub is_fenced: bool,
-    /// Whether it leads nothing any more, and the others know: it may stop.
+    /// Whether the broker may shut down, because it leads no partitions any more and the other brokers know
+    /// this.
     pub may_stop: bool,
 }
 
-/// A partition after its ISR was changed.
+/// The state of a partition after a successful ISR change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlteredPartition {
-    /// Who leads it.
+    /// The partition's leader; `None` if it has no leader.
     pub leader: Option<BrokerId>,
-    /// In which epoch.
+    /// The partition's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The registration that says so.
+    /// The partition epoch after the change.
     pub partition_epoch: PartitionEpoch,
     pub isr: Vec<BrokerId>,
 }
 
-/// Why a request of a broker is refused as a whole.
+/// The reason why the controller rejected a broker's entire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrokerRefusal {
-    /// No broker of this id is registered.
+    /// No broker with this id is registered.
     NotRegistered,
-    /// The broker has registered anew since, or another process has taken its id.
+    /// The request's broker epoch is outdated: the broker has registered again, or another process has taken
+    /// over its id.
     StaleBrokerEpoch,
-    /// Another process of this id, from another directory, lives.
+    /// A live broker with the same id and a different data directory is already registered.
     DuplicateRegistration,
-    /// The registration makes no sense.
+    /// The registration request is invalid.
     InvalidRegistration,
-    /// It lacks a feature at the level that the cluster has finalized.
+    /// The broker does not support a feature level that the cluster has finalized.
     UnsupportedVersion,
-    /// The message has too many items, or is otherwise out of bounds.
+    /// The request has too many items, or is otherwise out of bounds.
     InvalidRequest,
-    /// All producer ids are given out.
+    /// All producer ids have been allocated.
     NoProducerIds,
 }
 
-/// Why the change of one ISR is refused.
+/// The reason why the controller rejected the ISR change of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlterPartitionRefusal {
-    /// There is no topic of this id.
+    /// No topic has the requested id.
     UnknownTopicId,
-    /// The topic has no such partition.
+    /// The topic does not have the requested partition.
     UnknownPartition,
-    /// The sender knows of newer epochs than the controller.
+    /// The request's epochs are newer than those that the controller knows.
     NewerEpochs,
-    /// A newer leader was elected.
+    /// The request's leader epoch is outdated, because a newer leader was elected.
     FencedLeaderEpoch,
-    /// The sender does not lead, or the ISR lacks the leader, has strangers in it, or one twice.
+    /// The sender is not the leader, or the proposed ISR lacks the leader, contains a non-replica or contains a
+    /// duplicate.
     InvalidRequest,
-    /// The partition has changed since.
+    /// The partition has changed since the partition epoch in the request.
     StalePartitionEpoch,
-    /// A member is fenced, stopping, or has restarted since it caught up.
+    /// A member of the proposed ISR is fenced, is shutting down, or has restarted since it caught up.
     IneligibleReplica,
 }
 
 impl BrokerRequest {
-    /// The bytes to send, of [`BROKER_MESSAGE_VERSION`].
+    /// Encodes the request in version [`BROKER_MESSAGE_VERSION`].
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// The request of these bytes.
+    /// Decodes a request that was encoded in message version `version`, and checks its item count.
     pub fn decode(version: u8, bytes: &[u8]) -> Result<Self, MessageError> {
         let request: Self = decode(version, bytes)?;
         let items = match &request.body {
@@ -263,26 +277,26 @@ impl BrokerRequest {
         if items > BROKER_MESSAGE_ITEMS_MAX { Err(MessageError::TooLarge) } else { Ok(request) }
     }
 
-    /// The reply to this request.
+    /// Builds the reply to this request, with the same incarnation and correlation id.
     pub const fn reply(&self, body: BrokerReplyBody) -> BrokerReply {
         BrokerReply { incarnation: self.incarnation, correlation: self.correlation, body }
     }
 }
 
 impl BrokerReply {
-    /// The bytes to send, of [`BROKER_MESSAGE_VERSION`].
+    /// Encodes the reply in version [`BROKER_MESSAGE_VERSION`].
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// The reply of these bytes.
+    /// Decodes a reply that was encoded in message version `version`.
     pub fn decode(version: u8, bytes: &[u8]) -> Result<Self, MessageError> {
         decode(version, bytes)
     }
 }
 
 fn encode<M: Serialize>(message: &M) -> Vec<u8> {
-    postcard::to_extend(message, Vec::new()).expect("messages have nothing that postcard cannot write")
+    postcard::to_extend(message, Vec::new()).expect("broker messages always serialize")
 }
 
 fn decode<M: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<M, MessageError> {
@@ -295,19 +309,19 @@ fn decode<M: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<M, MessageEr
     }
 }
 
-/// Why bytes are no message.
+/// The reason why a message between a broker and the controller could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// Written by a newer release.
+    /// The message has this version, which only a newer release can read.
     #[error(
         "a message of version {0}, and this release reads versions up to \
          {BROKER_MESSAGE_VERSION}"
     )]
     Version(u8),
-    /// Of an unknown kind, cut off, or followed by more.
+    /// The message has an unknown type, is truncated, or has trailing bytes.
     #[error("a message that cannot be read")]
     Malformed,
-    /// More items than [`BROKER_MESSAGE_ITEMS_MAX`].
+    /// The request has more than [`BROKER_MESSAGE_ITEMS_MAX`] items.
     #[error("a message of more than {BROKER_MESSAGE_ITEMS_MAX} items")]
     TooLarge,
 }
@@ -417,7 +431,8 @@ mod tests {
         bytes.iter().map(|b| format!("{b:02x}")).collect()
     }
 
-    /// Bytes that released versions send. Lines are added here, never changed.
+    /// The hex encodings of the sample requests as released versions send them. Only add lines; never change
+    /// existing lines.
     const GOLDEN_REQUESTS: &[&str] = &[
         "{9}ac0200{8}010450454552033a3a31e84701017201016602 3c010a",
         "{9}ac02010ad8040001",
@@ -479,7 +494,7 @@ mod tests {
 
     #[test]
     fn a_promise_of_many_items_costs_nothing() {
-        // An AlterPartitions of 2^63 items, of which none follows.
+        // An `AlterPartitions` request that declares 2^63 items but contains none.
         let mut bytes = vec![9; 16];
         bytes.extend([1, 2, 10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]);
         assert_eq!(BrokerRequest::decode(0, &bytes), Err(MessageError::Malformed));

@@ -1,4 +1,5 @@
-//! What the records of `__schemas` add up to, with the indexes that keep every look-up logarithmic.
+//! The schema registry's in-memory state, built by replaying `__schemas`, with indexes that keep every lookup
+//! logarithmic.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -7,106 +8,116 @@ use super::{Mode, Reference, SchemaId, Settings, StoredSchema, Subject, Version,
 use crate::metadata::CowMap;
 use crate::planted;
 
-/// See [`super::records::fingerprint`].
+/// A truncated SHA-256 digest that identifies a schema's content. See [`super::records::fingerprint`].
 pub(super) type Fingerprint = [u8; 16];
 
-/// What an id means.
+/// The schema to which a schema id is bound, or the fingerprint that remains after the schema's permanent
+/// deletion.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Meaning {
     Stored(Arc<StoredSchema>),
-    /// The schema is deleted for good.
+    /// The schema was permanently deleted. Its fingerprint prevents an import from reusing the id for another
+    /// schema.
     Retired(Fingerprint),
 }
 
-/// The registry's state. A clone costs a few reference counts.
+/// The schema registry's state: all schemas, subjects, settings and modes. A clone costs only a few reference
+/// counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
-    /// By context. Wider than an id, because an import may take the highest one.
+    /// The next schema id of each context. Wider than an id, because an import may use `i32::MAX`.
     next_ids: CowMap<Arc<str>, i64>,
     meanings: CowMap<SchemaId, Meaning>,
     subjects: CowMap<Subject, Versions>,
     settings: CowMap<Subject, Arc<Settings>>,
     modes: CowMap<Subject, Mode>,
-    /// The stored schemas by their GUID.
+    /// An index of the stored schemas by GUID.
     guids: CowMap<([u8; 16], SchemaId), ()>,
-    /// For each version that is referenced, the stored schemas that do so.
+    /// An index from each referenced subject and version to the ids of the stored schemas that reference it.
     referrers: CowMap<(Subject, i32, SchemaId), ()>,
-    /// For each id, the subjects and versions that have it, and whether each is soft-deleted.
+    /// An index from each schema id to the subject versions that use it. The value indicates whether the
+    /// version is soft-deleted.
     uses: CowMap<(SchemaId, Arc<str>, i32), bool>,
-    /// The versions of each subject by their [`likeness`], newest first.
+    /// An index of each subject's versions by [`similarity`] hash, newest first.
     alike: CowMap<(Subject, u64, Reverse<i32>), ()>,
     counts: Counts,
 }
 
-/// How much a registry holds.
+/// The numbers of subjects and versions in the schema registry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Subjects with a version that is not deleted.
+    /// The number of subjects that have at least one live (not deleted) version.
     pub subjects: usize,
-    /// Versions that are not deleted.
+    /// The number of live (not deleted) versions in all subjects.
     pub versions: usize,
-    /// Versions that are soft-deleted.
+    /// The number of soft-deleted versions in all subjects.
     pub deleted_versions: usize,
 }
 
-/// The versions of one subject.
+/// The live and soft-deleted versions of one subject, by version number.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Versions {
     live: CowMap<i32, Version>,
     deleted: CowMap<i32, Version>,
-    /// The highest version, if that was deleted for good. Its number is not given again.
+    /// The highest version number that was permanently deleted while it was the subject's latest. It is
+    /// recorded so that the number is not reused.
     pub(super) highest_removed: Option<i32>,
 }
 
-/// A version that has some id.
+/// A subject version that uses a given schema id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Use {
     pub subject: Subject,
-    /// Its number.
+    /// The version number within the subject.
     pub version: i32,
-    /// Whether it is soft-deleted.
+    /// Whether the version is soft-deleted.
     pub is_deleted: bool,
 }
 
-/// All that the check of a new version depends on. The coordinator refuses the version if this has changed since.
+/// All registry state on which the compatibility check of a new version depends. The coordinator rejects the
+/// registration if this state has changed since the check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Basis {
-    /// The settings that hold for the subject.
+    /// The subject's effective settings, including inherited values.
     pub settings: Settings,
-    /// The mode that holds for it.
+    /// The subject's effective mode.
     pub mode: Mode,
-    /// The number of the next version; `None` if the numbers are used up.
+    /// The number of the subject's next version; `None` if version numbers are exhausted.
     pub next_version: Option<i32>,
-    /// The versions that the settings may ask for, oldest first. The latest is always among them.
+    /// The live versions against which the settings may require a compatibility check, oldest first. Always
+    /// includes the latest live version.
     pub earlier: Vec<(i32, Version)>,
-    /// What each reference leads to.
+    /// The version to which each of the new schema's references resolves; `None` if that version does not
+    /// exist.
     pub references: Vec<Option<Version>>,
 }
 
 impl Versions {
-    /// A version, deleted or not.
+    /// Returns the version with this number, whether it is live or soft-deleted.
     pub fn get(&self, number: i32) -> Option<Version> {
         self.live.get(&number).or_else(|| self.deleted.get(&number)).copied()
     }
 
-    /// Whether one is not deleted.
+    /// Whether the subject has at least one live (not deleted) version.
     pub fn has_live(&self) -> bool {
         !self.live.is_empty()
     }
 
-    /// How many there are, with the soft-deleted ones.
+    /// Returns the number of versions, including soft-deleted versions.
     pub fn count(&self) -> usize {
         self.live.len() + self.deleted.len()
     }
 
-    /// The highest one.
+    /// Returns the highest version and its number. Considers soft-deleted versions only if `with_deleted` is
+    /// set.
     pub fn latest(&self, with_deleted: bool) -> Option<(i32, Version)> {
         let deleted = if with_deleted { self.deleted.last() } else { None };
         let latest = self.live.last().into_iter().chain(deleted).max_by_key(|(number, _)| **number);
         latest.map(|(number, version)| (*number, *version))
     }
 
-    /// All, oldest first.
+    /// Returns the versions and their numbers, oldest first. Includes soft-deleted versions only if
+    /// `with_deleted` is set.
     pub fn list(&self, with_deleted: bool) -> Vec<(i32, Version)> {
         let mut all: Vec<_> = self.live.iter().map(|(number, version)| (*number, *version)).collect();
         if with_deleted {
@@ -123,9 +134,10 @@ impl Versions {
     }
 }
 
-/// Schemas.
+/// Lookups of schemas and schema ids.
 impl Catalog {
-    /// The schema of an id. Clients may see it only while it has [uses](Catalog::uses).
+    /// Returns the schema stored under `id`. Clients may see the schema only while it has
+    /// [uses](Catalog::uses).
     pub fn schema(&self, id: &SchemaId) -> Option<&Arc<StoredSchema>> {
         match self.meanings.get(id)? {
             Meaning::Stored(schema) => Some(schema),
@@ -137,7 +149,7 @@ impl Catalog {
         self.meanings.get(id)
     }
 
-    /// The ids of a GUID, in all contexts.
+    /// Returns the ids of all schemas with this GUID, in all contexts.
     pub fn ids_of_guid(&self, guid: [u8; 16]) -> impl Iterator<Item = &SchemaId> {
         self.ids_of_guid_from(guid, lowest_id("".into()))
     }
@@ -147,29 +159,30 @@ impl Catalog {
         from.take_while(move |((found, _), ())| *found == guid).map(|((_, id), ())| id)
     }
 
-    /// The ids of a schema in a context, lowest first. Only imports give a schema several.
+    /// Returns the ids under which a context stores `schema`, lowest first. Only imports can give one schema
+    /// several ids.
     pub fn ids_of(&self, context: &Arc<str>, schema: &StoredSchema) -> Vec<SchemaId> {
         let from = self.ids_of_guid_from(schema.guid, lowest_id(context.clone()));
         let in_context = from.take_while(|id| id.context == *context);
         in_context.filter(|id| self.schema(id).is_some_and(|stored| **stored == *schema)).cloned().collect()
     }
 
-    /// The id that the next new schema of a context gets.
+    /// Returns the id for the next new schema in a context.
     pub fn next_id(&self, context: &str) -> i64 {
         self.next_ids.get(context).copied().unwrap_or(1)
     }
 
-    /// The highest id of each context that has ever had one.
+    /// Returns the highest schema id of each context that has ever had a schema.
     pub fn max_ids(&self) -> impl Iterator<Item = (&str, i64)> {
         self.next_ids.iter().map(|(context, next)| (&**context, next - 1))
     }
 
-    /// The versions that have an id, in the order of their subjects.
+    /// Returns the subject versions that use a schema id, ordered by subject.
     pub fn uses<'a>(&'a self, id: &'a SchemaId) -> impl Iterator<Item = Use> + 'a {
         self.uses_from(id, "".into())
     }
 
-    /// The versions of one subject that have an id, oldest first.
+    /// Returns the versions of the subject `name` that use a schema id, oldest first.
     pub fn uses_in<'a>(&'a self, id: &'a SchemaId, name: &'a Arc<str>) -> impl Iterator<Item = Use> + 'a {
         self.uses_from(id, name.clone()).take_while(move |found| found.subject.name == *name)
     }
@@ -183,14 +196,15 @@ impl Catalog {
         })
     }
 
-    /// The stored schemas that reference a version.
+    /// Returns the ids of the stored schemas that reference this version of `subject`.
     pub fn referrers<'a>(&'a self, subject: &'a Subject, version: i32) -> impl Iterator<Item = &'a SchemaId> {
         let from = self.referrers.iter_from(&(subject.clone(), version, lowest_id("".into())));
         from.take_while(move |((to, number, _), ())| to == subject && *number == version)
             .map(|((.., id), ())| id)
     }
 
-    /// The newest version of a subject that has this schema. A version that is not deleted comes before all that are.
+    /// Returns the newest version of `subject` that uses exactly this schema. Prefers any live version to a
+    /// soft-deleted version.
     pub fn find(&self, subject: &Subject, schema: &StoredSchema) -> Option<(i32, Version)> {
         let ids = self.ids_of(&subject.context, schema);
         let uses = ids.iter().flat_map(|id| self.uses_in(id, &subject.name));
@@ -198,7 +212,8 @@ impl Catalog {
         Some((number, self.version(subject, number)?))
     }
 
-    /// The versions of a subject that may be equivalent to this schema, newest first. The caller has to compare them.
+    /// Returns the numbers of the subject's versions that may be equivalent to `schema`, newest first. Only the
+    /// hashes match, so the caller must compare the schemas.
     pub fn alike<'a>(
         &'a self,
         subject: &'a Subject,
@@ -218,19 +233,19 @@ impl Catalog {
     }
 }
 
-/// Subjects.
+/// Lookups of subjects, their versions, settings and modes.
 impl Catalog {
-    /// The versions of a subject; `None` if it has none, not even soft-deleted ones.
+    /// Returns the versions of a subject, or `None` if it has neither live nor soft-deleted versions.
     pub fn versions(&self, subject: &Subject) -> Option<&Versions> {
         self.subjects.get(subject).filter(|versions| versions.count() > 0)
     }
 
-    /// One version, deleted or not.
+    /// Returns one version of a subject, whether it is live or soft-deleted.
     pub fn version(&self, subject: &Subject, number: i32) -> Option<Version> {
         self.subjects.get(subject)?.get(number)
     }
 
-    /// The subjects from `first` on, in the order of contexts and names.
+    /// Returns the subjects that have versions, starting at `first`, ordered by context and name.
     pub fn subjects_from<'a>(
         &'a self,
         first: &Subject,
@@ -238,29 +253,30 @@ impl Catalog {
         self.subjects.iter_from(first).filter(|(_, versions)| versions.count() > 0)
     }
 
-    /// The first context behind `context` that has a subject.
+    /// Returns the first context that sorts after `context` and has a subject.
     pub fn context_after(&self, context: &str) -> Option<Arc<str>> {
-        // No name lies between a text and the same with a zero behind it.
+        // Appending a NUL gives the smallest string that sorts after `context`.
         let behind = Subject::new(&format!("{context}\0"), "");
         self.subjects_from(&behind).next().map(|(subject, _)| subject.context.clone())
     }
 
-    /// What is set for exactly this subject or context.
+    /// Returns the settings set directly on this subject or context, without inherited values.
     pub fn own_settings(&self, scope: &Subject) -> Option<&Settings> {
         self.settings.get(scope).map(|settings| &**settings)
     }
 
-    /// The subjects and contexts that have settings of their own.
+    /// Returns the subjects and contexts that have their own settings.
     pub fn scopes_with_settings(&self) -> impl Iterator<Item = &Subject> {
         self.settings.iter().map(|(scope, _)| scope)
     }
 
-    /// The subjects and contexts that have a mode of their own.
+    /// Returns the subjects and contexts that have their own mode.
     pub fn scopes_with_mode(&self) -> impl Iterator<Item = &Subject> {
         self.modes.iter().map(|(scope, _)| scope)
     }
 
-    /// The settings that hold: each is the subject's own, or its context's, or that of the global context.
+    /// Returns the effective settings of a subject or context. Each value comes from the subject, or else its
+    /// context, or else the global context.
     pub fn settings(&self, scope: &Subject) -> Settings {
         let mut settings = Settings::default();
         for scope in scopes(scope) {
@@ -271,12 +287,13 @@ impl Catalog {
         settings
     }
 
-    /// The mode of exactly this subject or context.
+    /// Returns the mode set directly on this subject or context, without inheritance.
     pub fn own_mode(&self, scope: &Subject) -> Option<Mode> {
         self.modes.get(scope).copied()
     }
 
-    /// The mode that holds: the nearest one, unless a wider one overrides it.
+    /// Returns the effective mode of a subject or context: the mode of the narrowest scope that sets one,
+    /// unless a wider scope sets `ReadOnlyOverride`.
     pub fn mode(&self, scope: &Subject) -> Mode {
         let mut mode = Mode::default();
         for scope in scopes(scope) {
@@ -287,7 +304,7 @@ impl Catalog {
         mode
     }
 
-    /// What a new version of a subject with these references is checked against.
+    /// Collects the state against which a new version of `subject` with these references must be checked.
     pub fn basis(&self, subject: &Subject, references: &[Reference]) -> Basis {
         let settings = self.settings(subject);
         let mode = self.mode(subject);
@@ -302,20 +319,20 @@ impl Catalog {
         Basis { settings, mode, next_version: versions.next(), earlier, references }
     }
 
-    /// How much it holds.
+    /// Returns the numbers of subjects and versions in the catalog.
     pub const fn counts(&self) -> Counts {
         self.counts
     }
 
     pub(super) fn assert_invariants(&self) {
         let Counts { subjects, versions, deleted_versions } = self.counts;
-        assert_eq!(self.uses.len(), versions + deleted_versions, "each version is in the index of ids");
-        assert!(subjects <= versions.min(self.subjects.len()), "a subject counts while it has a version");
-        assert!(self.guids.len() <= self.meanings.len(), "only stored schemas are in the index of GUIDs");
+        assert_eq!(self.uses.len(), versions + deleted_versions, "every version must be in the id index");
+        assert!(subjects <= versions.min(self.subjects.len()), "only subjects with a live version may be counted");
+        assert!(self.guids.len() <= self.meanings.len(), "only stored schemas may be in the GUID index");
     }
 }
 
-/// Replay. `None` is a tombstone.
+/// Setters that replay uses to apply records. A value of `None` is a tombstone.
 impl Catalog {
     pub(super) fn set_next_id(&mut self, context: &str, next: Option<i64>) {
         set(&mut self.next_ids, context.into(), next);
@@ -331,6 +348,7 @@ impl Catalog {
         }
     }
 
+    /// Adds a schema to the secondary indexes, or removes it from them if `entry` is `None`.
     fn index(&mut self, id: &SchemaId, schema: &StoredSchema, entry: Option<()>) {
         set(&mut self.guids, (schema.guid, id.clone()), entry);
         for reference in &schema.references {
@@ -402,7 +420,8 @@ impl Catalog {
         set(&mut self.modes, scope, mode);
     }
 
-    /// Lets the entries of a context share one copy of its name.
+    /// Replaces `context` with the catalog's existing `Arc` for that name, so that all entries of a context
+    /// share one allocation.
     fn share(&self, context: &mut Arc<str>) {
         if let Some((known, _)) = self.next_ids.iter_from(&**context).next()
             && known == context
@@ -412,7 +431,7 @@ impl Catalog {
     }
 }
 
-/// Sets or removes an entry, and returns the value before.
+/// Inserts an entry, or removes it if `value` is `None`. Returns the previous value.
 fn set<K: Ord + Clone, V: Clone>(map: &mut CowMap<K, V>, key: K, value: Option<V>) -> Option<V> {
     match value {
         Some(value) => map.insert(key, value),
@@ -424,7 +443,8 @@ const fn lowest_id(context: Arc<str>) -> SchemaId {
     SchemaId { context, number: i32::MIN }
 }
 
-/// Where the settings and the mode of a subject may come from, the widest scope first.
+/// Returns the scopes from which a subject inherits its settings and mode, widest first: the global context,
+/// its context, and the subject itself.
 fn scopes(scope: &Subject) -> [Subject; 3] {
     [Subject::new(Subject::GLOBAL_CONTEXT, ""), scope.whole_context(), scope.clone()]
 }

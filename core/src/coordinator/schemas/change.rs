@@ -1,7 +1,9 @@
-//! The changes that clients ask for, and the records that follow from each.
+//! Changes to the schema registry: validates each requested change against the catalog and produces its
+//! records.
 //!
-//! A long list of records is cut into several batches, of which a crash may keep only the first. So the order matters: an id is
-//! counted before its schema is stored, a schema is stored before a version has it, and it is retired after its last version is gone.
+//! A long list of records is split into several batches, and a crash may preserve only the first batches. The
+//! order of records therefore matters: the id counter advances before the schema is stored, a schema is stored
+//! before a version uses it, and a schema is retired only after its last version is removed.
 
 use std::sync::Arc;
 
@@ -16,127 +18,134 @@ use crate::guard;
 use crate::sorted::SortedSet;
 use crate::time::Timestamp;
 
-/// A change of the registry.
+/// A change to the schema registry that a client requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// Adds a version, unless the subject has this schema.
+    /// Adds a version to a subject, unless the subject already has the schema.
     Register(Box<Registration>),
-    /// Hides a version, or removes a hidden one.
+    /// Soft-deletes a version, or permanently deletes a version that is already soft-deleted.
     DeleteVersion {
         subject: Subject,
-        /// Its number; `None` for the latest.
+        /// The number of the version to delete; `None` for the latest.
         version: Option<i32>,
-        /// Whether to remove it.
+        /// Whether to delete the version permanently instead of soft-deleting it.
         is_permanent: bool,
     },
-    /// Hides all versions of a subject, or removes them if all are hidden.
+    /// Soft-deletes all versions of a subject, or permanently deletes them if all are already soft-deleted.
     DeleteSubject {
         subject: Subject,
-        /// Whether to remove them.
+        /// Whether to delete the subject's versions permanently instead of soft-deleting them.
         is_permanent: bool,
     },
-    /// Changes some settings of a subject or a context, and keeps the others.
+    /// Updates some settings of a subject or context, and leaves the other settings unchanged.
     UpdateSettings {
         scope: Subject,
         update: Settings,
-        /// The names of those to remove.
+        /// The names of the settings to remove.
         cleared: Vec<&'static str>,
     },
-    /// Removes all its settings, and those of these subjects in it.
+    /// Removes all settings of a subject or context (first field), and of the listed subjects in that context
+    /// (second field).
     DeleteSettings(Subject, Vec<Subject>),
     SetMode {
-        /// A subject or a context.
+        /// The subject or context whose mode is set.
         scope: Subject,
         mode: Mode,
-        /// Whether an import may begin although there are versions.
+        /// Whether to enter import mode even if the scope already has live versions.
         is_forced: bool,
     },
-    /// Removes its mode, and those of these subjects in it.
+    /// Removes the mode of a subject or context (first field), and of the listed subjects in that context
+    /// (second field).
     DeleteMode(Subject, Vec<Subject>),
 }
 
-/// A new version that the broker has checked.
+/// A request to register a schema as a new version of a subject, after the broker has checked its
+/// compatibility.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registration {
     pub subject: Subject,
     pub schema: Arc<StoredSchema>,
-    /// The id that an import asks for.
+    /// The schema id that the client requests during an import; `None` lets the registry choose.
     pub id: Option<i32>,
-    /// The number that the client asks for. Outside of imports it must be the next one.
+    /// The version number that the client requests, if any. Outside an import, it must be the subject's next
+    /// number.
     pub version: Option<i32>,
-    /// What it was checked against: [`Catalog::basis`] of the catalog that the broker has read.
+    /// The state against which the broker checked the schema: [`Catalog::basis`] of the catalog that the broker
+    /// read.
     pub basis: Basis,
 }
 
-/// What a change came to.
+/// The result of a successful change to the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// The subject has the schema, since now or earlier.
+    /// The subject has the schema, either newly registered or from an earlier registration.
     Registered {
-        /// The schema's id.
+        /// The id of the registered schema.
         id: i32,
-        /// The version that has it.
+        /// The number of the subject's version that uses the schema.
         version: i32,
     },
-    /// These versions are deleted.
+    /// The numbers of the versions that were deleted.
     Deleted(Vec<i32>),
-    /// The scope's own settings, after the change.
+    /// The settings set directly on the subject or context after the update.
     Settings(Settings),
     /// The mode that was set.
     Mode(Mode),
-    /// The settings or modes are removed.
+    /// The settings or modes were removed.
     Cleared,
 }
 
-/// Why a change was not made.
+/// The reason why a change to the schema registry was rejected or could not be confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SchemaRefusal {
-    /// No coordinator has decided. Nothing was written.
+    /// No coordinator was available to process the change. Nothing was written.
     Unavailable(ErrorCode),
-    /// The change was decided, and its commit was not seen. It may take effect or not.
+    /// The coordinator accepted the change but did not see it commit. The change may or may not take effect.
     Unconfirmed(ErrorCode),
-    /// The basis of a registration has changed: check it again.
+    /// The registry changed after the broker checked the registration. The broker must read and check again.
     Stale,
-    /// Nothing can be stored under this name.
+    /// The name is not valid for a subject or context.
     InvalidSubject(InvalidSubject),
     /// The subject has no versions.
     SubjectNotFound,
-    /// The subject lacks this version.
+    /// The subject does not have the requested version.
     VersionNotFound,
-    /// The subject is soft-deleted already.
+    /// The subject is already soft-deleted.
     SubjectDeleted,
-    /// The subject has to be soft-deleted first.
+    /// The subject must be soft-deleted before it can be permanently deleted.
     SubjectNotDeleted,
-    /// This version is soft-deleted already.
+    /// The version with this number is already soft-deleted.
     VersionDeleted(i32),
-    /// This version has to be soft-deleted first.
+    /// The version with this number must be soft-deleted before it can be permanently deleted.
     VersionNotDeleted(i32),
-    /// Another schema references this version.
+    /// The version with this number cannot be deleted, because another schema references it.
     Referenced(i32),
-    /// The mode is read-only.
+    /// The subject or context is in a read-only mode.
     ReadOnly,
-    /// The client chooses an id outside of an import.
+    /// The client specified a schema id, but the subject is not in an import mode.
     NotImporting,
-    /// The client chooses no id during an import.
+    /// The subject is in an import mode, but the client specified no schema id.
     Importing,
-    /// An import would begin where there are versions.
+    /// Import mode was requested without force for a subject or context that has live versions.
     HasVersions,
-    /// This id means, or has meant, another schema.
+    /// The requested schema id is, or once was, bound to a different schema.
     IdTaken(i32),
-    /// This version has another schema.
+    /// The requested version number already belongs to a different schema id.
     VersionTaken(i32),
-    /// The client asks for another version than this next one.
+    /// The requested version number is not the subject's next number, which the variant contains.
     NotNextVersion(i32),
-    /// An import has taken the highest id or version.
+    /// No schema id or version number is left, because an import used the highest value.
     NumbersUsedUp,
-    /// A record would be larger than the topic's limit of so many bytes.
+    /// A record would exceed the topic's batch size limit, which the variant contains in bytes.
     TooLarge(usize),
 }
 
+/// The records that apply a change and the outcome to reply with, or the reason to reject the change.
 type Decision = Result<(Vec<Record>, Changed), SchemaRefusal>;
 
 impl Change {
-    /// The records that make this change, and the answer. A new schema gets no id below `first_id`.
+    /// Validates the change and returns the records that apply it, with the outcome for the reply. An id that
+    /// the registry assigns to a new schema is at least `first_id`.
     pub(super) fn decide(self, catalog: &Catalog, now: Timestamp, first_id: i64) -> Decision {
         match self {
             Self::Register(registration) => registration.decide(catalog, now, first_id),
@@ -178,7 +187,8 @@ impl Change {
         }
     }
 
-    /// Whether this change makes no difference to an empty registry, and what it comes to then. Such a change needs no topic.
+    /// Returns the result of this change on an empty registry, or `None` if the change would write records. A
+    /// change that writes nothing can complete without creating `__schemas`.
     pub fn without_effect_on_empty(&self) -> Option<Result<Changed, SchemaRefusal>> {
         match self.clone().decide(&Catalog::default(), Timestamp(0), 1) {
             Ok((records, changed)) => records.is_empty().then_some(Ok(changed)),
@@ -188,7 +198,7 @@ impl Change {
 }
 
 impl Registration {
-    /// Whether the mode lets a client register, with an id of its own or without.
+    /// Checks that `mode` allows a registration. `has_id` indicates whether the client specified a schema id.
     pub const fn check_mode(mode: Mode, has_id: bool) -> Result<(), SchemaRefusal> {
         match (mode, has_id) {
             (Mode::ReadOnly | Mode::ReadOnlyOverride, _) => Err(SchemaRefusal::ReadOnly),
@@ -198,7 +208,8 @@ impl Registration {
         }
     }
 
-    /// The id and version with which the subject has all that this asks for already.
+    /// Returns the schema id and version number of a live version that already satisfies this registration, if
+    /// the subject has one.
     pub fn existing(&self, catalog: &Catalog) -> Option<(i32, i32)> {
         let (number, found) = match self.version {
             Some(number) => (number, catalog.version(&self.subject, number)?),
@@ -232,7 +243,8 @@ impl Registration {
         }
         let version = Version { id: id.number, is_deleted: false, registered: now };
         records.push(records::version(subject, number, Some(version)));
-        // As in Confluent's registry, a schema that comes back replaces its soft-deleted versions. An import copies them all.
+        // As in Confluent's registry, registering a schema again replaces its soft-deleted versions. An import
+        // preserves all versions.
         if !basis.mode.is_import() {
             for earlier in catalog.uses_in(&id, &subject.name) {
                 if earlier.is_deleted && catalog.referrers(subject, earlier.version).next().is_none() {
@@ -264,7 +276,7 @@ impl Registration {
         }
         let next = i32::try_from(catalog.next_id(&self.subject.context).max(first_id))
             .map_err(|_| SchemaRefusal::NumbersUsedUp)?;
-        // The next id is free, unless a damaged disk has lost the record that counted it.
+        // The next id is free, unless disk damage lost the record that advanced the counter.
         let is_free = |id: SchemaId| catalog.meaning(&id).is_none() && catalog.uses(&id).next().is_none();
         (next..=i32::MAX).find(|number| is_free(self.subject.id(*number))).ok_or(SchemaRefusal::NumbersUsedUp)
     }
@@ -332,12 +344,14 @@ fn delete_subject(catalog: &Catalog, subject: &Subject, is_permanent: bool) -> D
     }
 }
 
-/// Deletes versions of a subject, which come oldest first.
+/// Plans the soft or permanent deletion of a subject's versions, which must be sorted oldest first. Fails if a
+/// remaining schema references any of them.
 fn delete(catalog: &Catalog, subject: &Subject, going: &[(i32, Version)], is_permanent: bool) -> Decision {
     check_writable(catalog, subject)?;
     let numbers: Vec<i32> = going.iter().map(|(number, _)| *number).collect();
-    assert!(numbers.is_sorted(), "the versions are searched by halving");
-    // The id of a soft-deleted version still reads records, so its references have to stay, too.
+    assert!(numbers.is_sorted(), "binary search needs sorted version numbers");
+    // The id of a soft-deleted version can still be used to read records, so the versions that it references
+    // must also remain.
     let has_lasting_use = |id: &SchemaId| {
         catalog.uses(id).any(|found| {
             let is_going = found.subject == *subject && numbers.binary_search(&found.version).is_ok();
@@ -365,9 +379,10 @@ fn delete(catalog: &Catalog, subject: &Subject, going: &[(i32, Version)], is_per
     Ok((records, Changed::Deleted(numbers)))
 }
 
-/// The tombstones of versions. The subject's settings and mode go with its last version.
+/// Returns the records that permanently delete versions. Deleting a subject's last version also deletes its
+/// settings and mode.
 fn removals(catalog: &Catalog, subject: &Subject, numbers: &[i32]) -> Vec<Record> {
-    let versions = catalog.versions(subject).expect("the versions that go were found in it");
+    let versions = catalog.versions(subject).expect("the caller found the versions in this subject");
     let is_subject_gone = numbers.len() == versions.count();
     let highest = versions.latest(true).map(|(number, _)| number);
     let mut records = Vec::new();

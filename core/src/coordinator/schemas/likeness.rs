@@ -1,11 +1,13 @@
-//! Hashes that equivalent schemas share, so that a look-up parses a few versions and not all of a subject.
+//! Hashes that are equal for equivalent schemas, so that a lookup parses only a few candidate versions of a
+//! subject.
 //!
-//! Replay computes them from one schema alone, without parsing it. They are never stored, and equal hashes prove nothing.
+//! Replay computes the hashes from a single schema without parsing it. They are never persisted, and equal
+//! hashes do not prove equivalence.
 
 use super::StoredSchema;
 use crate::random::SplitMix64;
 
-/// The hashes under which a version is found.
+/// Returns the hashes under which the catalog indexes a version with this schema.
 pub(super) fn of_stored(schema: &StoredSchema) -> Vec<u64> {
     if schema.references.is_empty() {
         vec![reordered(schema)]
@@ -14,20 +16,23 @@ pub(super) fn of_stored(schema: &StoredSchema) -> Vec<u64> {
     }
 }
 
-/// Stays the same when the words of the text change their order, as Avro's attributes may.
+/// Hashes a schema independently of the order of the tokens in its text, because Avro attributes may appear in
+/// any order.
 pub(super) fn reordered(schema: &StoredSchema) -> u64 {
     let targets = schema.references.iter().map(|to| hash(&format!("{} {}", to.subject, to.version)));
     sum(words(&schema.text).map(hash).chain(targets).chain([contract(schema)]))
 }
 
-/// Also stays the same when the references are dropped, and Avro's referenced types are defined in the text.
+/// Like `unordered_hash`, but the hash also stays equal if the references are dropped and the referenced Avro
+/// types are defined inline.
 pub(super) fn written_out(schema: &StoredSchema) -> u64 {
     let text = if schema.kind == "AVRO" { &without_types(&schema.text) } else { &schema.text };
-    // The complement keeps versions without references from being found under this hash.
+    // The bitwise complement keeps this hash from matching the `unordered_hash` of versions without references.
     !sum(words(text).map(hash).chain([contract(schema)]))
 }
 
-/// The rules and the metadata, without the version's own number and the object that may hold only that.
+/// Hashes a schema's rule set and metadata. Ignores the `confluent:version` property and the `properties` key,
+/// whose object may contain only that property.
 fn contract(schema: &StoredSchema) -> u64 {
     let metadata = schema.metadata.as_deref().unwrap_or_default();
     let key = format!("\"{}\":\"", StoredSchema::VERSION_PROPERTY);
@@ -37,7 +42,8 @@ fn contract(schema: &StoredSchema) -> u64 {
     sum(parts.into_iter().flat_map(words).filter(|word| *word != "properties").map(hash))
 }
 
-/// A JSON object without the values in which a type may be either named or defined. Of a union or a name, nothing is left.
+/// Strips from a JSON object the values of `type`, `items` and `values`, in which an Avro type may be either
+/// named or defined. Returns an empty string for a top-level union or type name.
 fn without_types(json: &str) -> String {
     let mut kept = String::new();
     if !json.trim_start().starts_with('{') {
@@ -45,7 +51,7 @@ fn without_types(json: &str) -> String {
     }
     let mut is_quoted = false;
     let mut is_escaped = false;
-    // How many brackets are open in the value that is being skipped.
+    // The bracket depth within the value being skipped; `None` outside such a value.
     let mut skipping: Option<usize> = None;
     for sign in json.chars() {
         let is_type_key =
@@ -77,7 +83,7 @@ fn sum(hashes: impl Iterator<Item = u64>) -> u64 {
     hashes.fold(0, u64::wrapping_add)
 }
 
-/// FNV-1a, mixed once more so that the sums of similar words differ.
+/// Hashes a token with FNV-1a, then mixes the result so that the sums of similar tokens differ.
 fn hash(word: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     SplitMix64::new(word.bytes().fold(0xcbf2_9ce4_8422_2325, step)).next_u64()

@@ -1,23 +1,27 @@
-//! Ids after an unclean election or a restore. The new leader may lack schemas, and nobody knows which ids those had.
+//! Schema id ranges that prevent the reuse of ids after data loss in `__schemas`.
 //!
-//! So the controller lets the leader epoch leap, and each leap moves new ids into a range of their own. Records that name a
-//! lost id find no schema, and never a wrong one. An import may still bring the old ids back.
+//! After an unclean election or a restore, the new leader may lack schemas, and their ids are unknown. The
+//! controller therefore advances the leader epoch to the next multiple of `EPOCHS_PER_LOSS`, and each such jump
+//! moves new ids into a separate range. A record that carries a lost id then finds no schema, never a wrong
+//! schema. An import can still restore the old ids.
 
 use crate::ids::LeaderEpoch;
 
-/// The epochs between two losses.
+/// The size of the leader epoch range of `__schemas` that shares one range of schema ids. After a data loss,
+/// the epoch jumps to the next multiple of this value.
 const EPOCHS_PER_LOSS: i32 = 1 << 24;
 
-/// The ids between two losses.
+/// The size of each range of schema ids. After a data loss in `__schemas`, new ids start in the next range.
 pub const IDS_PER_LOSS: i64 = 100_000_000;
 
-/// The leader epoch in which the registry goes on after a loss; `None` if no range of ids is left.
+/// Returns the leader epoch with which `__schemas` continues after a data loss, or `None` if no range of schema
+/// ids is left.
 pub fn epoch_after_loss(before: LeaderEpoch) -> Option<LeaderEpoch> {
     let epoch = LeaderEpoch((before.0 / EPOCHS_PER_LOSS + 1).checked_mul(EPOCHS_PER_LOSS)?);
     (first_id(epoch) <= i64::from(i32::MAX)).then_some(epoch)
 }
 
-/// The lowest id that a leader of this epoch gives to a new schema.
+/// Returns the lowest id that a leader in `epoch` may assign to a new schema.
 pub(super) fn first_id(epoch: LeaderEpoch) -> i64 {
     i64::from(epoch.0 / EPOCHS_PER_LOSS) * IDS_PER_LOSS + 1
 }

@@ -1,14 +1,16 @@
 //! The schema registry's state: schemas by id, and subjects with their versions, settings and modes.
 //!
-//! ```text
-//!  Read ─▶ Snapshot ─▶ the broker parses and compares, without a lock ─▶ Write(Change with its Basis) ─▶ records
-//!    ▲                                                                         │
-//!    └──────────────────────── Stale, if the basis has changed ◀───────────────┘
-//! ```
+//! One [`SchemaCoordinator`] runs on the only partition of `__schemas`. It does not parse schemas: it treats a
+//! schema as a type, a text and references. A broker registers a schema with optimistic concurrency control:
 //!
-//! One [`SchemaCoordinator`] runs on the only partition of `__schemas`. It knows no schema language: a schema is a kind, a text
-//! and references. It hands out its whole [`Catalog`], whose copy costs a few reference counts, so no look-up or listing runs under
-//! the cell's lock.
+//! - The broker sends `Read` and receives a [`CatalogSnapshot`].
+//! - The broker parses the schema and checks its compatibility, without holding a lock.
+//! - The broker sends `Write` with a [`SchemaChange`], which includes the [`RegistrationBasis`] of the check.
+//! - The coordinator appends the records. If the basis has changed, it rejects the change as `Stale`, and the
+//!   broker starts again.
+//!
+//! A snapshot contains the entire [`Catalog`], whose clone costs only a few reference counts, so no lookup or
+//! listing runs under the cell's lock.
 
 mod catalog;
 mod change;
@@ -34,31 +36,33 @@ use crate::guard;
 use crate::ids::Token;
 use crate::time::Now;
 
-/// The committed state of the registry.
+/// A snapshot of the schema registry's committed state.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Snapshot {
-    /// The state.
+    /// The schemas, subjects, settings and modes at the time of the read.
     pub catalog: Catalog,
-    /// Whether it has every acknowledged change. If not, it still tells what an id means, but not what is missing or latest.
+    /// Whether the snapshot is known to include every acknowledged change. If not, it can still resolve schema
+    /// ids, but cannot prove that something is absent or is the latest version.
     pub is_current: bool,
 }
 
 questions! {
     SchemaCoordinator: SchemaRequest -> SchemaReply;
-    /// Asks for the committed state, and says whether the broker holds its lease.
+    /// Reads the registry's committed state. The argument indicates whether the coordinator's broker holds its
+    /// lease.
     Read(holds_lease: bool) -> Result<Snapshot, ErrorCode>;
-    /// Changes the state. The answer waits until the change is committed.
+    /// Applies a change to the registry. The reply is sent once the change is committed.
     Write(change: Change) -> Result<Changed, SchemaRefusal>;
 }
 
-/// Keeps the registry's state in `__schemas`.
+/// The coordinator that stores the schema registry's state in `__schemas`.
 #[derive(Debug)]
 pub struct SchemaCoordinator {
     append_bytes_max: usize,
 }
 
 impl SchemaCoordinator {
-    /// A coordinator whose topic takes batches of so many bytes.
+    /// Creates a coordinator for a topic that accepts batches of up to `append_bytes_max` bytes.
     pub const fn new(append_bytes_max: usize) -> Self {
         Self { append_bytes_max }
     }
@@ -113,13 +117,14 @@ impl Coordinator for SchemaCoordinator {
     ) {
         let reply = match request {
             SchemaRequest::Read(holds_lease) => {
-                // A leader that was cut off does not know what its successor has acknowledged.
+                // Without its lease, this leader may have been replaced, and may lack changes that its
+                // successor acknowledged.
                 let is_current = guard!(SchemaLease, holds_lease);
                 SchemaReply::Read(Ok(Snapshot { catalog: catalog.clone(), is_current }))
             }
             SchemaRequest::Write(change) => SchemaReply::Write(self.write(now, catalog, change, plan)),
         };
-        // Refusals wait, too: they may follow from a change that is never committed.
+        // Rejections also wait for the commit, because they may depend on a change that never commits.
         plan.reply_committed(token, reply);
     }
 

@@ -1,15 +1,17 @@
-//! The records of `__schemas`. A key begins with its type, in two bytes as in Kafka's internal topics.
+//! Encodes and replays the records of `__schemas`. Each key starts with a two-byte record type, as in Kafka's
+//! internal topics.
 //!
 //! | type | key | value |
 //! | --- | --- | --- |
 //! | 1 | context | the next id |
-//! | 2 | context, id | the schema; or only its fingerprint, once it is deleted for good |
+//! | 2 | context, id | the schema, or only its fingerprint after permanent deletion |
 //! | 3 | context, subject, version | the id, and whether the version is soft-deleted |
-//! | 4 | context, subject | the highest version, once that is deleted for good and others remain |
+//! | 4 | context, subject | the highest version, if it was permanently deleted and others remain |
 //! | 5 | context, subject | settings |
 //! | 6 | context, subject | the mode |
 //!
-//! Each value stands alone, and the state does not depend on the order of different keys. So plain compaction keeps what is needed.
+//! Each value is self-contained, and the state does not depend on the order of different keys, so ordinary
+//! compaction retains everything that replay needs.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -28,14 +30,16 @@ const HIGHEST_VERSION: i16 = 4;
 const SETTINGS: i16 = 5;
 const MODE: i16 = 6;
 
-/// The types of these records.
+/// The range of record types that the schema coordinator owns.
 pub(super) const TYPES: RangeInclusive<i16> = NEXT_ID..=MODE;
 
-/// The byte in front of a value says how it is written.
+/// The format byte that precedes an ordinary postcard-encoded value.
 const PLAIN: u8 = 0;
+/// The format byte that precedes the fingerprint of a permanently deleted schema.
 const RETIRED: u8 = 1;
 
-/// [`Mode::Forward`] is written as [`Mode::Import`] and one more byte. Older nodes pass over that byte, and take the same changes.
+/// The encoding of [`RegistryMode::Forward`]: [`RegistryMode::Import`] followed by one extra byte. Older nodes
+/// ignore that byte and use import mode, which accepts the same changes.
 const FORWARD: &[u8] = &[PLAIN, Mode::Import as u8, 1];
 
 const MALFORMED: ReplayError = ReplayError::Malformed("bytes that are not what their type says");
@@ -48,7 +52,8 @@ pub(super) fn schema(id: &SchemaId, schema: &StoredSchema) -> Record {
     Record { key: key(SCHEMA, &(&*id.context, id.number)), value: Some(value(schema)) }
 }
 
-/// Takes the place of a schema that is deleted for good, so that no import gives its id another meaning.
+/// Builds the record that replaces a permanently deleted schema with its fingerprint, so that no import can
+/// bind the id to another schema.
 pub(super) fn retired(id: &SchemaId, fingerprint: Fingerprint) -> Record {
     let value = [&[RETIRED], &fingerprint[..]].concat();
     Record { key: key(SCHEMA, &(&*id.context, id.number)), value: Some(value.into()) }
@@ -71,9 +76,11 @@ pub(super) fn mode(scope: &Subject, mode: Option<Mode>) -> Record {
     Record { key: key(MODE, &names(scope)), value: mode.map(written) }
 }
 
-/// Half of the SHA-256 of all that makes a schema. The GUID would not do: it is an MD5, and leaves the kind out.
+/// Returns the first half of the SHA-256 digest of a schema's content. The GUID is unsuitable, because it is an
+/// MD5 digest and omits the schema type.
 ///
-/// `referenced` are the ids that its references lead to. A subject that is deleted for good can come back with other schemas.
+/// `referenced` contains the ids to which the schema's references resolve. They are included because a
+/// permanently deleted subject can be recreated with different schemas.
 pub(super) fn fingerprint(schema: &StoredSchema, referenced: &[i32]) -> Fingerprint {
     let mut bytes = value(schema).to_vec();
     bytes.extend(referenced.iter().flat_map(|id| id.to_be_bytes()));
@@ -120,7 +127,7 @@ fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ReplayError> {
     postcard::from_bytes(bytes).map_err(|_| MALFORMED)
 }
 
-/// `None` for a tombstone.
+/// Decodes a record's value. Returns `None` for a tombstone.
 fn read_value<'a, T: Deserialize<'a>>(bytes: Option<&'a [u8]>) -> Result<Option<T>, ReplayError> {
     match bytes {
         None => Ok(None),

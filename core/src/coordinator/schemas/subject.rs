@@ -1,32 +1,35 @@
-//! The names of subjects and schemas. Each belongs to a context, which has ids of its own.
+//! Subject names and schema ids. Each belongs to a context, which is a namespace with its own sequence of
+//! schema ids.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// The longest name of a subject, with its context.
+/// The maximum combined length of a subject's name and context, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 1024;
 
-/// A subject in its context. With an empty name it stands for the context itself, which has settings and a mode, too.
+/// A subject name qualified by its context. With an empty name it denotes the context itself, which can also
+/// have settings and a mode.
 ///
-/// `orders` and `:.:orders` are one subject. Keys are written from this form only, so a deletion cannot miss a second spelling.
+/// `orders` and `:.:orders` are the same subject. Record keys use only this normalised form, so a deletion
+/// cannot miss an alternative spelling.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
-    /// Begins with a dot.
+    /// The name of the subject's context, starting with a dot.
     pub context: Arc<str>,
-    /// Without the context.
+    /// The subject's name without the context prefix; empty to denote the context itself.
     pub name: Arc<str>,
 }
 
-/// Why nothing can be stored under a name.
+/// The reason why a subject or context name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidSubject {
-    /// It names a context at most.
+    /// The subject name is empty, so it denotes at most a context.
     Empty,
-    /// It is longer than [`SUBJECT_BYTES_MAX`].
+    /// The name and context together are longer than [`SUBJECT_BYTES_MAX`].
     TooLong,
-    /// It has a control character.
+    /// The name or context contains a control character.
     Control,
-    /// It has another meaning in requests.
+    /// The name has a special meaning in requests, such as `__GLOBAL` or a context prefix.
     Reserved,
 }
 
@@ -42,22 +45,22 @@ impl fmt::Display for InvalidSubject {
 }
 
 impl Subject {
-    /// The context of names that have none.
+    /// The context of subjects whose names have no context prefix.
     pub const DEFAULT_CONTEXT: &'static str = ".";
-    /// The context whose settings and mode hold for all contexts. It has no subjects.
+    /// The context whose settings and mode all other contexts inherit. It contains no subjects.
     pub const GLOBAL_CONTEXT: &'static str = ".__GLOBAL";
 
-    /// The subject `name` of a context.
+    /// Creates the subject `name` in `context`, without validation.
     pub fn new(context: &str, name: &str) -> Self {
         Self { context: context.into(), name: name.into() }
     }
 
-    /// Reads `:.CONTEXT:NAME`, or a name of the default context.
+    /// Parses `:.CONTEXT:NAME`, or an unqualified name in the default context.
     pub fn parse(text: &str) -> Self {
         Self::parse_in(Self::DEFAULT_CONTEXT, text)
     }
 
-    /// Reads `:.CONTEXT:NAME`, or a name of `context`.
+    /// Parses `:.CONTEXT:NAME`, or an unqualified name in `context`.
     pub fn parse_in(context: &str, text: &str) -> Self {
         match text.strip_prefix(':').filter(|rest| rest.starts_with('.')) {
             Some(rest) => {
@@ -68,26 +71,26 @@ impl Subject {
         }
     }
 
-    /// Whether it stands for a whole context.
+    /// Whether this value denotes a context rather than a subject.
     pub fn is_context(&self) -> bool {
         self.name.is_empty()
     }
 
-    /// Whether it is in the default context.
+    /// Whether the subject belongs to the default context.
     pub fn is_in_default_context(&self) -> bool {
         &*self.context == Self::DEFAULT_CONTEXT
     }
 
-    /// The name of its context as a whole.
+    /// Returns the value that denotes this subject's context: the same context with an empty name.
     pub fn whole_context(&self) -> Self {
         Self { context: self.context.clone(), name: "".into() }
     }
 
-    /// Whether it may have settings and a mode.
+    /// Checks that this is a valid subject or context on which to set settings or a mode.
     pub fn validate_scope(&self) -> Result<(), InvalidSubject> {
         let Self { context, name } = self;
         let is_global = &**context == Self::GLOBAL_CONTEXT;
-        // A name that begins as a context does would be read back as another subject.
+        // A name that starts like a context prefix would be parsed back as a different subject.
         let looks_qualified = name.starts_with(":.") || name.starts_with(":*:") || context.contains(':');
         if context.len() + name.len() > SUBJECT_BYTES_MAX {
             Err(InvalidSubject::TooLong)
@@ -103,7 +106,7 @@ impl Subject {
         }
     }
 
-    /// Whether it may have versions.
+    /// Checks that this is a valid subject under which to register versions. A bare context is not.
     pub fn validate(&self) -> Result<(), InvalidSubject> {
         if self.is_context() {
             return Err(InvalidSubject::Empty);
@@ -111,13 +114,14 @@ impl Subject {
         self.validate_scope()
     }
 
-    /// The topic whose rights it has: `T` for `T-key` and `T-value`, and otherwise its own name.
+    /// Returns the topic whose ACLs govern the subject: `T` for `T-key` and `T-value`, and otherwise the
+    /// subject's own name.
     pub fn topic(&self) -> &str {
         let topic = self.name.strip_suffix("-value").or_else(|| self.name.strip_suffix("-key"));
         topic.filter(|topic| !topic.is_empty()).unwrap_or(&self.name)
     }
 
-    /// An id of its context.
+    /// Returns the schema id with this number in the subject's context.
     pub fn id(&self, number: i32) -> SchemaId {
         SchemaId { context: self.context.clone(), number }
     }
@@ -132,11 +136,11 @@ impl fmt::Display for Subject {
     }
 }
 
-/// A schema's id in its context.
+/// A schema id qualified by its context.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SchemaId {
-    /// Begins with a dot.
+    /// The name of the context to which the id belongs, starting with a dot.
     pub context: Arc<str>,
-    /// What records carry.
+    /// The numeric schema id that clients embed in their records.
     pub number: i32,
 }

@@ -1,75 +1,80 @@
-//! What the registry stores. These types are written to the log: fields and variants are added at the end only.
+//! The values that the schema registry persists. These types are written to the log, so only add fields and
+//! variants at the end.
 
 use serde::{Deserialize, Serialize};
 
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
-/// All that makes one schema. Two registrations get one id if this is equal.
+/// The complete content of a schema. Two registrations in one context receive the same id if their content is
+/// equal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSchema {
-    /// Its language, such as `AVRO`.
+    /// The schema type, such as `AVRO`.
     pub kind: String,
-    /// Its text in the stored form.
+    /// The schema's text, in the form in which the registry stores it.
     pub text: String,
-    /// The schemas that it uses.
+    /// The other schemas that this schema references.
     pub references: Vec<Reference>,
-    /// JSON, in one spelling.
+    /// The schema's metadata, as canonical JSON.
     pub metadata: Option<String>,
-    /// JSON, in one spelling.
+    /// The schema's rule set, as canonical JSON.
     pub rule_set: Option<String>,
-    /// The digest by which records may name it. It leaves the kind out, so equal GUIDs do not prove equal schemas.
+    /// The digest by which a record may identify the schema. It omits the schema type, so equal GUIDs do not
+    /// prove equal schemas.
     pub guid: [u8; 16],
 }
 
 impl StoredSchema {
-    /// The property of the metadata that holds a version's own number, if the client has asked for one.
+    /// The metadata property that contains the version's own number, if the client requested a number.
     pub const VERSION_PROPERTY: &'static str = "confluent:version";
 }
 
-/// Names a schema that another one uses.
+/// A reference from one schema to another, by subject and version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reference {
-    /// What the using schema calls it.
+    /// The name by which the referencing schema's text refers to the referenced schema.
     pub name: String,
-    /// As the client wrote it. Without a context it is in that of the using schema.
+    /// The referenced subject, as the client wrote it. An unqualified name resolves in the referencing schema's
+    /// context.
     pub subject: String,
-    /// The version of that subject.
+    /// The version number within the referenced subject.
     pub version: i32,
 }
 
 /// One version of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
-    /// The id of its schema, in the subject's context.
+    /// The id of the version's schema, in the subject's context.
     pub id: i32,
-    /// Whether it is soft-deleted: hidden, while its id still reads old records.
+    /// Whether the version is soft-deleted: it is hidden, but its schema id still resolves so that old records
+    /// can be read.
     pub is_deleted: bool,
-    /// When it was registered.
+    /// The time at which the version was registered.
     pub registered: Timestamp,
 }
 
-/// Which earlier versions a new one has to fit, and in which direction.
+/// A compatibility level: which earlier versions a new schema must be compatible with, and in which direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compatibility {
     None,
-    /// It reads what the latest version wrote.
+    /// The new schema can read data written with the latest version.
     #[default]
     Backward,
-    /// It reads what all versions wrote.
+    /// The new schema can read data written with any earlier version.
     BackwardTransitive,
-    /// The latest version reads what it writes.
+    /// The latest version can read data written with the new schema.
     Forward,
-    /// All versions read what it writes.
+    /// All earlier versions can read data written with the new schema.
     ForwardTransitive,
-    /// Both directions, with the latest version.
+    /// The new schema is both backward and forward compatible with the latest version.
     Full,
-    /// Both directions, with all versions.
+    /// The new schema is both backward and forward compatible with all earlier versions.
     FullTransitive,
 }
 
 impl Compatibility {
-    /// All levels.
+    /// All compatibility levels.
     pub const ALL: [Self; 7] = [
         Self::None,
         Self::Backward,
@@ -80,7 +85,7 @@ impl Compatibility {
         Self::FullTransitive,
     ];
 
-    /// Its name in requests.
+    /// Returns the compatibility level's name in the REST API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::None => "NONE",
@@ -93,7 +98,7 @@ impl Compatibility {
         }
     }
 
-    /// Whether it asks all versions.
+    /// Whether the level requires a check against all earlier versions, not only the latest.
     pub const fn is_transitive(self) -> bool {
         matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
     }
@@ -102,20 +107,22 @@ impl Compatibility {
 /// The settings of a subject or a context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// The level of compatibility.
+    /// The compatibility level; `None` if it is not set.
     pub level: Option<Compatibility>,
-    /// The others by their names in requests, each as JSON. Only the REST API reads them.
+    /// All settings other than the compatibility level, as JSON values keyed by their REST API names. Only the
+    /// REST API interprets the values.
     pub others: SortedMap<String, String>,
 }
 
 impl Settings {
-    /// The setting with which a new version is compared only with those that share a property of its metadata.
+    /// The name of the setting that limits compatibility checks to versions with the same value for a given
+    /// metadata property.
     pub const GROUP: &'static str = "compatibilityGroup";
 
-    /// The name of the level in requests.
+    /// The name of the compatibility level setting in the REST API.
     pub const LEVEL: &'static str = "compatibility";
 
-    /// Removes one setting.
+    /// Removes the setting with this REST API name.
     pub(super) fn clear(&mut self, name: &str) {
         if name == Self::LEVEL {
             self.level = None;
@@ -123,7 +130,7 @@ impl Settings {
         self.others.remove(name);
     }
 
-    /// Takes all that `newer` sets.
+    /// Overwrites these settings with every value that `newer` sets.
     pub fn update(&mut self, newer: &Self) {
         self.level = newer.level.or(self.level);
         for (name, value) in &newer.others {
@@ -132,28 +139,29 @@ impl Settings {
     }
 }
 
-/// Which changes a subject or a context takes.
+/// The mode of a subject or context, which determines the changes that it accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// All, with ids that the registry chooses.
+    /// Accepts all changes. The registry assigns the schema ids.
     #[default]
     ReadWrite,
-    /// None.
+    /// Rejects all changes to versions and settings.
     ReadOnly,
-    /// None, whatever the modes of the subjects below say.
+    /// Rejects all changes to versions and settings, overriding the modes of narrower scopes.
     ReadOnlyOverride,
-    /// Versions with ids that the client chooses, and without a check of compatibility.
+    /// Accepts versions with schema ids that the client specifies, without a compatibility check.
     Import,
-    /// The same, for a whole registry that another one feeds. It may begin while there are versions.
+    /// Like `Import`, but for an entire registry that is fed by another registry. This mode may be set while
+    /// versions exist.
     Forward,
 }
 
 impl Mode {
-    /// All modes.
+    /// All modes of the schema registry.
     pub const ALL: [Self; 5] =
         [Self::ReadWrite, Self::ReadOnly, Self::ReadOnlyOverride, Self::Import, Self::Forward];
 
-    /// Its name in requests.
+    /// Returns the mode's name in the REST API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ReadWrite => "READWRITE",
@@ -164,12 +172,12 @@ impl Mode {
         }
     }
 
-    /// Whether clients choose the ids.
+    /// Whether clients specify the schema ids in this mode.
     pub const fn is_import(self) -> bool {
         matches!(self, Self::Import | Self::Forward)
     }
 
-    /// Whether it takes no change.
+    /// Whether this mode rejects all changes to versions and settings.
     pub const fn is_read_only(self) -> bool {
         matches!(self, Self::ReadOnly | Self::ReadOnlyOverride)
     }

@@ -1,10 +1,12 @@
-//! The keeper of share groups' states: how far each group is in each partition, for the partition's next leader.
+//! The share coordinator, which persists each share group's progress in each partition for the partition's next
+//! leader.
 //!
-//! One [`ShareStateCoordinator`] keeps what belongs to one partition of `__share_group_state`, inside of a
-//! [`CoordinatorShard`](super::CoordinatorShard). It decides nothing about records: what a leader writes, it keeps.
-//! But it decides who writes. A leader *claims* a share partition before it reads it, and gets an owner number of its own.
-//! Writes of earlier owners are refused, also those of the same leader in the same epoch: whoever began anew has forgotten
-//! what is still on its way.
+//! One [`ShareStateCoordinator`] runs in a [`CoordinatorShard`](super::CoordinatorShard) for each partition of
+//! `__share_group_state`. It makes no decisions about records and stores whatever a leader writes, but it
+//! controls which leader may write. A leader *claims* a share partition before reading its state, and receives
+//! a new [`OwnerEpoch`]. The coordinator rejects writes with an earlier owner epoch, even from the same leader
+//! in the same leader epoch, because a leader that has reloaded the share partition no longer tracks its writes
+//! that are still in flight.
 
 pub mod peer;
 pub mod questions;
@@ -25,42 +27,44 @@ use crate::sorted::SortedMap;
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// A partition as one group sees it.
+/// Identifies a share partition: one topic partition as consumed by one share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ShareKey {
     pub group_id: String,
     pub partition: TopicPartition,
 }
 
-/// Numbers those who claimed a share partition, one after the other.
+/// The fencing token for writes to a share partition's state. Every claim, reset or deletion increments it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner(pub u64);
 
-/// What is kept of a share partition.
+/// The state that the share coordinator persists for one share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// Who may write.
+    /// The owner epoch that a write must carry to be accepted.
     pub owner: Owner,
-    /// In which epoch it leads the partition.
+    /// The leader epoch of the partition leader that last claimed the share partition.
     pub leader_epoch: LeaderEpoch,
-    /// Revision and start of the state. `None` before the first write.
+    /// The revision of the state and the share partition's start offset. `None` before the first write.
     pub at: Option<(Revision, Offset)>,
-    /// The state's windows, in order.
+    /// The windows that contain the record states, sorted by window index.
     pub windows: Vec<Window>,
-    /// The partition was there when the group began with its topic. Until something is written, the group's settings say where
-    /// it begins here. Leaders have no use for it.
+    /// Whether the partition already existed when the group started to consume its topic. Until state is
+    /// written, the group's settings then determine the start offset. Only the coordinator uses this flag; it
+    /// is not sent to leaders.
     #[serde(skip)]
     pub is_expected: bool,
 }
 
 impl Kept {
-    /// The state, if there is one.
+    /// Returns the revision, start offset and windows, or `None` if no state has been written.
     pub fn state(&self) -> Option<StoredState> {
         let (revision, start) = self.at?;
         Some(StoredState { revision, start, windows: self.windows.clone() })
     }
 
-    /// Whether the group has begun with the topic, and has not forgotten it since.
+    /// Whether this entry shows that the group has started to consume the topic, and that its state has not
+    /// been deleted since.
     const fn is_begun(&self) -> bool {
         self.at.is_some() || self.is_expected
     }
@@ -70,7 +74,8 @@ impl Kept {
     }
 }
 
-/// Whether the group has begun with the partition's topic, and has not forgotten it since.
+/// Whether the group in `key` has started to consume any partition of the topic, and its state has not been
+/// deleted since.
 fn works_on_topic(durable: &SortedMap<ShareKey, Kept>, key: &ShareKey) -> bool {
     let at = |partition| ShareKey {
         group_id: key.group_id.clone(),
@@ -80,7 +85,8 @@ fn works_on_topic(durable: &SortedMap<ShareKey, Kept>, key: &ShareKey) -> bool {
     of_topic.any(|(_, kept)| kept.is_begun())
 }
 
-/// Where groups are: what is kept of them, and the first record of each partition that came later, in which nobody has worked yet.
+/// Returns the progress of share groups: every written state, plus a state that starts at offset zero for each
+/// partition that was added after the group started on the topic and has not been claimed yet.
 pub fn progress<'a>(
     durable: impl Iterator<Item = (&'a ShareKey, &'a Kept)>,
     image: &MetadataImage,
@@ -107,64 +113,69 @@ pub fn progress<'a>(
     found
 }
 
-/// Keeps the states of one partition of `__share_group_state`.
+/// The share coordinator for one partition of `__share_group_state`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShareStateCoordinator;
 
-/// What leaders and operators ask. Brokers send it to each other: it grows at the end only.
+/// A request from a partition leader or an operator to the share coordinator. Brokers send it to each other, so
+/// only add variants at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ShareStateRequest {
-    /// A leader begins: it wants the state, and to be the only one who writes.
+    /// Loads a share partition's state for its leader, and makes that leader the only writer.
     Claim {
-        /// Which share partition.
+        /// The share partition to claim.
         key: ShareKey,
-        /// The epoch in which it leads.
+        /// The leader epoch of the claiming leader.
         leader_epoch: LeaderEpoch,
     },
-    /// A leader writes.
+    /// Persists a leader's update to the state of a share partition.
     Write {
-        /// Which share partition.
+        /// The share partition to update.
         key: ShareKey,
-        /// The number that it got.
+        /// The owner epoch that the leader received from its claim.
         owner: Owner,
-        /// What has changed.
+        /// The changes since the previous revision of the state.
         store: Store,
     },
-    /// Somebody wants to know where groups are.
+    /// Reads the persisted state of the listed share partitions.
     Read(Vec<ShareKey>),
-    /// An operator moves a group: its leader is to begin anew there.
+    /// Resets a share partition to a new start offset for an operator, and fences the current owner so that the
+    /// leader reloads the state.
     Reset {
-        /// Which share partition.
+        /// The share partition to reset.
         key: ShareKey,
-        /// The offset.
+        /// The new start offset of the share partition.
         start: Offset,
     },
-    /// A group, or its part of a topic, is no more.
+    /// Deletes a group's state in all topics or in selected topics.
     Delete {
         group_id: String,
-        /// The topics; none for all.
+        /// The topics whose state to delete; `None` for all topics.
         topics: Option<Vec<TopicId>>,
     },
-    /// The node learned that topics were deleted.
+    /// Removes the state of all groups for topics that were deleted.
     TopicsDeleted(Vec<TopicId>),
-    /// Somebody wants to know all that a group has read.
+    /// Reads the progress of one group in all its share partitions.
     ReadGroup(String),
-    /// [`ShareStateRequest::Claim`] as the coordinator gets it, from [`ShareStateRequest::known`]. It is never sent.
+    /// A [`ShareStateRequest::Claim`] to which [`ShareStateRequest::resolve`] has added the topic's partition
+    /// count. It is never sent between brokers.
     ClaimKnown {
-        /// Which share partition.
+        /// The share partition to claim.
         key: ShareKey,
-        /// The epoch in which it leads.
+        /// The leader epoch of the claiming leader.
         leader_epoch: LeaderEpoch,
-        /// How many partitions the topic has.
+        /// The number of partitions in the topic.
         partitions: i32,
     },
-    /// [`ShareStateRequest::ReadGroup`] likewise.
+    /// A [`ShareStateRequest::ReadGroup`] to which [`ShareStateRequest::resolve`] has added the metadata image.
+    /// It is never sent between brokers.
     #[serde(skip)]
     ReadGroupKnown(String, Arc<MetadataImage>),
 }
 
 impl ShareStateRequest {
-    /// The group that it is about; it says which partition of the topic is asked.
+    /// Returns the group that the request concerns, which determines the partition of `__share_group_state`
+    /// that handles it.
     pub fn group_id(&self) -> Option<&str> {
         match self {
             Self::Claim { key, .. }
@@ -179,10 +190,12 @@ impl ShareStateRequest {
         }
     }
 
-    /// Adds what the coordinator is to know of topics, from the metadata of its broker. Leaders of older releases do not say it.
+    /// Adds the topic metadata that the coordinator needs, from the metadata image of the coordinator's broker.
+    /// Leaders of older releases do not send this information.
     ///
     /// # Errors
-    /// A claim of a partition that the metadata do not have, or not yet: whoever asks comes again.
+    /// Returns an `UnknownTopicOrPartition` reply for a claim of a partition that the image does not contain,
+    /// or not yet. The requester retries.
     pub fn known(self, image: &Arc<MetadataImage>) -> Result<Self, ShareStateReply> {
         let (key, leader_epoch) = match self {
             Self::Claim { key, leader_epoch } | Self::ClaimKnown { key, leader_epoch, .. } => {
@@ -198,22 +211,22 @@ impl ShareStateRequest {
         }
     }
 
-    /// The answer where no coordinator is.
+    /// Builds the reply that rejects this request with `error`, for example when no coordinator is available.
     pub fn refused(self, error: ErrorCode) -> ShareStateReply {
         <ShareStateCoordinator as Coordinator>::refuse(self, error)
     }
 }
 
-/// What they are told.
+/// The share coordinator's reply to a [`ShareStateRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareStateReply {
-    /// The share partition is the leader's.
+    /// The reply to a claim: the share partition's state, including the leader's new owner epoch.
     Claimed(Result<Kept, ErrorCode>),
-    /// What was written is kept.
+    /// The reply to a write: the revision that is now persisted.
     Written(Result<Revision, ErrorCode>),
-    /// Where groups are; nothing for a share partition without a state.
+    /// The reply to a read: the state of each share partition. Share partitions without state are omitted.
     Read(Result<Vec<(ShareKey, Kept)>, ErrorCode>),
-    /// The rest needs no more than this.
+    /// The reply to a reset or deletion, which returns no data.
     Done(Result<(), ErrorCode>),
 }
 
@@ -225,7 +238,7 @@ impl ShareStateCoordinator {
         plan: &mut Plan<Self>,
     ) {
         let known = durable.get(&key).cloned().unwrap_or_default();
-        // SH-03: a leader that was deposed must not take the share partition back
+        // SH-03: a deposed leader must not reclaim the share partition.
         if !guard!(ShareClaimNotOlder, leader_epoch >= known.leader_epoch) {
             let refused = ShareStateReply::Claimed(Err(ErrorCode::FencedLeaderEpoch));
             return plan.reply_now(token, refused);
@@ -234,7 +247,8 @@ impl ShareStateCoordinator {
         if kept.at.is_none() && !kept.is_expected {
             // SH-06
             if planted!(ShareLaterPartitionWhole, false, works_on_topic(durable, &key)) {
-                // Whoever works on a topic wants all that comes to it, from its first record on.
+                // A group that already consumes the topic must read a newly added partition from its first
+                // record.
                 kept.at = Some((kept.revision().next(), Offset::ZERO));
             } else {
                 kept.is_expected = true;
@@ -245,7 +259,8 @@ impl ShareStateCoordinator {
         plan.reply_committed(token, ShareStateReply::Claimed(Ok(kept)));
     }
 
-    /// A group begins with a topic: notes the partitions that are there now, so that later ones are known as such.
+    /// Records which other partitions exist when a group starts to consume a topic, so that partitions added
+    /// later can be recognised.
     fn expect_others(
         durable: &SortedMap<ShareKey, Kept>,
         first: &ShareKey,
@@ -274,7 +289,7 @@ impl ShareStateCoordinator {
         }
         let revision = kept.revision();
         if store.revision == revision {
-            // The answer was lost; it was written.
+            // A retry after a lost reply: this revision is already written.
             return plan.reply_committed(token, ShareStateReply::Written(Ok(revision)));
         }
         if store.revision != revision.next() {
@@ -300,7 +315,8 @@ impl ShareStateCoordinator {
         plan.append(records::head(&key, &kept));
     }
 
-    /// Forgets states, but not who had claimed them: a late write must find that it is not the owner.
+    /// Deletes the state of share partitions, but retains and increments each owner epoch so that late writes
+    /// are fenced.
     fn forget<'a>(gone: impl Iterator<Item = (&'a ShareKey, &'a Kept)>, plan: &mut Plan<Self>) {
         for (key, kept) in gone.filter(|(_, kept)| kept.is_begun()) {
             records::windows(key, kept).for_each(|record| plan.append(record));
@@ -341,7 +357,7 @@ impl Coordinator for ShareStateCoordinator {
         plan: &mut Plan<Self>,
     ) {
         match request {
-            // The broker of this coordinator has added what it knows.
+            // The coordinator's broker must call `resolve` first, so these unresolved requests are rejected.
             ShareStateRequest::Claim { .. } | ShareStateRequest::ReadGroup(_) => {
                 return plan.reply_now(token, request.refused(ErrorCode::UnknownTopicOrPartition));
             }
@@ -369,7 +385,7 @@ impl Coordinator for ShareStateCoordinator {
                 Self::forget(durable.iter().filter(|(key, _)| is_gone(key)), plan);
             }
             ShareStateRequest::TopicsDeleted(topics) => {
-                // No topic ever has their ids again: nothing of them is worth keeping.
+                // Topic ids are never reused, so not even the owner epochs need to be retained.
                 for (key, kept) in durable.iter().filter(|(key, _)| topics.contains(&key.partition.topic_id))
                 {
                     records::windows(key, kept).for_each(|record| plan.append(record));
@@ -381,7 +397,7 @@ impl Coordinator for ShareStateCoordinator {
     }
 
     fn plan_timeout(&self, _now: Now, (): &mut (), _durable: &Self::Durable, (): (), _plan: &mut Plan<Self>) {
-        unreachable!("nothing here has a deadline");
+        unreachable!("the share coordinator arms no timers");
     }
 
     fn abandon((): (), _error: ErrorCode) -> Vec<(Token, ShareStateReply)> {
@@ -414,7 +430,7 @@ impl Coordinator for ShareStateCoordinator {
 
     fn assert_invariants(&self, (): &(), durable: &Self::Durable) {
         for (key, kept) in durable {
-            assert!(kept.windows.is_sorted_by_key(|window| window.index), "{key:?}: windows are in order");
+            assert!(kept.windows.is_sorted_by_key(|window| window.index), "{key:?}: windows must be sorted by index");
         }
     }
 }

@@ -1,5 +1,8 @@
-//! What brokers say to each other about share groups: the leader of a partition asks the broker that keeps the group's
-//! state, and whoever coordinates the group asks leaders. Postcard, with Kafka's numbers for errors.
+//! Inter-broker messages for share groups.
+//!
+//! A partition's leader sends requests to the group's share coordinator, and the broker that coordinates the
+//! group sends requests to partition leaders. Messages are encoded with postcard, and errors as Kafka error
+//! codes.
 
 use highwater_protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -8,60 +11,63 @@ use super::{Kept, ShareKey, ShareStateReply, ShareStateRequest};
 use crate::ids::{Offset, TopicPartition};
 use crate::share::{Left, Revision, Undone};
 
-/// A question and its number.
+/// A share group request to another broker, together with its correlation id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PeerRequest {
-    /// Named by the reply.
+    /// The correlation id, which the reply repeats.
     pub correlation: u64,
-    /// What is asked.
+    /// The request for the other broker to handle.
     pub question: ShareQuestion,
 }
 
-/// What a broker may ask another one. Grows at the end only.
+/// A request about share groups from one broker to another. Only add variants at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ShareQuestion {
-    /// Something of the coordinator on this partition of `__share_group_state`.
+    /// A request for the share coordinator of the given partition of `__share_group_state`.
     State { partition: TopicPartition, request: ShareStateRequest },
-    /// How far the partitions that the broker leads can be read.
+    /// Queries the high watermarks of partitions that the receiving broker leads.
     Ends(Vec<TopicPartition>),
-    /// An operator has moved what groups have read: whoever serves them begins anew with what is kept.
+    /// Notifies the leader that an operator has changed the offsets of these share partitions, so it must
+    /// reload their persisted state.
     Moved(Vec<ShareKey>),
-    /// Dead letters for a partition that the broker leads.
+    /// Appends dead letters to a partition that the receiving broker leads.
     Letters {
         partition: TopicPartition,
-        /// One batch of them.
+        /// One encoded record batch of dead letters.
         batch: Vec<u8>,
     },
-    /// What is left to groups in partitions that the broker leads. It travels as [`ShareQuestion::Ends`] with more behind it,
-    /// which the first release of share groups reads over.
+    /// Queries the backlog of share groups in partitions that the receiving broker leads. It is encoded as
+    /// [`SharePeerRequest::HighWatermarks`] followed by extra bytes, which the first release with share groups
+    /// ignores.
     #[serde(skip)]
     Left(Vec<(TopicPartition, Undone)>),
 }
 
-/// What a question is answered with.
+/// A broker's reply to a [`SharePeerRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareAnswer {
-    /// By the coordinator.
+    /// The share coordinator's reply.
     State(ShareStateReply),
-    /// The high watermark of each partition that the broker leads. The first release of share groups answers so where it is
-    /// asked for what is [left](ShareQuestion::Left).
+    /// The high watermark of each requested partition that the broker leads. The first release with share
+    /// groups also sends this reply to a [backlog query](SharePeerRequest::Backlog).
     Ends(Vec<(TopicPartition, Offset)>),
-    /// What is left in each partition that was asked for, in order; `None` where another broker leads.
+    /// The backlog of each requested partition, in request order; `None` if the broker does not lead the
+    /// partition.
     Left(Vec<Option<Left>>),
-    /// The groups begin anew.
+    /// Acknowledges that the leader will reload the state of the reset share partitions.
     Moved,
-    /// Whether the letters are stored on all in-sync replicas.
+    /// The result of appending dead letters; `Ok` once all in-sync replicas have stored them.
     Letters(Result<(), ErrorCode>),
 }
 
-/// The answer to a question.
+/// A reply to another broker's share group request, together with the request's correlation id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerReply {
     correlation: u64,
     answer: Answer,
 }
 
-/// A [`ShareAnswer`] on its way. Grows at the end only.
+/// The wire form of a [`SharePeerReply`], with errors as Kafka error codes. Only add variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Answer {
     Claimed(Result<Kept, i16>),
@@ -75,14 +81,15 @@ enum Answer {
 }
 
 impl PeerRequest {
-    /// The question's bytes.
+    /// Encodes the request for sending to a peer.
     pub fn encode(&self) -> Vec<u8> {
         let ShareQuestion::Left(asked) = &self.question else { return bytes(self) };
         let (partitions, undone): (Vec<_>, Vec<_>) = asked.iter().cloned().unzip();
         bytes(&(Self { correlation: self.correlation, question: ShareQuestion::Ends(partitions) }, undone))
     }
 
-    /// Reads a question; `None` for anything else. Bytes of later fields are left alone.
+    /// Decodes a request, or returns `None` if the bytes are malformed. Ignores trailing bytes that a later
+    /// release may add.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (request, more): (Self, _) = postcard::take_from_bytes(bytes).ok()?;
         match request.question {
@@ -97,11 +104,11 @@ impl PeerRequest {
 }
 
 fn bytes(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(message).expect("it always serializes")
+    postcard::to_allocvec(message).expect("peer messages always serialize")
 }
 
 impl PeerReply {
-    /// The answer to the question of this number.
+    /// Creates the reply to the request with this correlation id.
     pub fn new(correlation: u64, answer: ShareAnswer) -> Self {
         let answer = match answer {
             ShareAnswer::State(reply) => match reply {
@@ -118,12 +125,12 @@ impl PeerReply {
         Self { correlation, answer }
     }
 
-    /// The answer's bytes.
+    /// Encodes the reply for sending to a peer.
     pub fn encode(&self) -> Vec<u8> {
         bytes(self)
     }
 
-    /// Reads an answer and the number of its question; `None` for anything else.
+    /// Decodes a reply and its correlation id, or returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<(u64, ShareAnswer)> {
         let (Self { correlation, answer }, _) = postcard::take_from_bytes(bytes).ok()?;
         let error = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
@@ -204,7 +211,8 @@ mod tests {
         }
     }
 
-    /// The first release of share groups tells how far partitions can be read, and no more.
+    /// The first release with share groups supports only high watermark queries, and must be able to decode a
+    /// backlog query as such a query.
     #[test]
     fn what_is_left_is_asked_for_behind_an_older_question() {
         let at = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(5) };

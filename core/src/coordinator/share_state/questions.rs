@@ -1,6 +1,7 @@
-//! What operators ask the keeper of share groups' states, and what it answers.
+//! Typed administrative requests to the share coordinator, each paired with its reply type.
 //!
-//! Requests and replies travel between brokers, so their enums are written by hand and keep their shape.
+//! Requests and replies travel between brokers, so their enums are written by hand to keep the wire format
+//! stable.
 
 use highwater_protocol::ErrorCode;
 
@@ -8,7 +9,7 @@ use super::{Kept, ShareKey, ShareStateCoordinator, ShareStateReply, ShareStateRe
 use crate::coordinator::Question;
 use crate::ids::{Offset, TopicId};
 
-/// Tells all that a group has read.
+/// A request to read the progress of the named share group in all its partitions.
 #[derive(Debug)]
 pub struct ReadGroup(pub String);
 
@@ -25,7 +26,7 @@ impl Question for ReadGroup {
     }
 }
 
-/// Moves a group to an offset.
+/// A request to reset a share partition to a new start offset.
 #[derive(Debug)]
 pub struct Reset(pub ShareKey, pub Offset);
 
@@ -42,7 +43,8 @@ impl Question for Reset {
     }
 }
 
-/// Forgets what a group has read of some topics, or of all.
+/// A request to delete the named share group's state in the listed topics, or in all topics if the list is
+/// `None`.
 #[derive(Debug)]
 pub struct Delete(pub String, pub Option<Vec<TopicId>>);
 

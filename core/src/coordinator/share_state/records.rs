@@ -1,11 +1,12 @@
-//! The records of `__share_group_state`. A key begins with its type, in two bytes as in Kafka's internal topics.
+//! Encodes and replays the records of `__share_group_state`. Each key starts with a two-byte record type, as in
+//! Kafka's internal topics.
 //!
 //! | type | key | value |
 //! | --- | --- | --- |
-//! | 1 | share partition | who owns it, and the start and revision of its state |
-//! | 2 | share partition, window | that window's records |
+//! | 1 (head) | share partition | the owner epoch, leader epoch, revision and start offset |
+//! | 2 (window) | share partition, window index | the record states in that window |
 //!
-//! Each value stands alone, so that plain compaction keeps what is needed.
+//! Each value is self-contained, so ordinary compaction retains everything that replay needs.
 
 use std::ops::RangeInclusive;
 
@@ -22,27 +23,30 @@ use crate::sorted::SortedMap;
 const HEAD: i16 = 1;
 const WINDOW: i16 = 2;
 
-/// The types of these records.
+/// The range of record types that the share coordinator owns.
 pub(super) const TYPES: RangeInclusive<i16> = HEAD..=WINDOW;
 
-/// The value's version, in front of it.
+/// The format version, which is the first byte of every record value.
 const VERSION: u8 = 0;
 
+/// The value of a head record, which stores everything about a share partition except its windows.
 #[derive(Serialize, Deserialize)]
 struct Head {
     owner: Owner,
     leader_epoch: LeaderEpoch,
-    /// Revision and start of the state, if there is one.
+    /// The revision of the state and the share partition's start offset; `None` before the first write.
     at: Option<(u64, Offset)>,
 }
 
-/// What may stand behind a [`Head`]. The first release of share groups neither writes nor reads it.
+/// Optional fields that follow a [`HeadValue`] in a head record. The first release with share groups neither
+/// writes nor reads them.
 #[derive(Default, Serialize, Deserialize)]
 struct Tail {
     is_expected: bool,
 }
 
-/// The record that says who owns a share partition, and where its state begins.
+/// Builds a share partition's head record, which stores its owner epoch, leader epoch, revision and start
+/// offset.
 pub(super) fn head(key: &ShareKey, kept: &Kept) -> Record {
     let at = kept.at.map(|(revision, start)| (revision.0, start));
     let head = Head { owner: kept.owner, leader_epoch: kept.leader_epoch, at };
@@ -53,19 +57,20 @@ pub(super) fn head(key: &ShareKey, kept: &Kept) -> Record {
     Record { key: key_bytes(HEAD, key), value: Some(value) }
 }
 
-/// Forgets a share partition altogether.
+/// Builds the tombstone that removes a share partition's head record, including its owner epoch.
 pub(super) fn head_tombstone(key: &ShareKey) -> Record {
     Record { key: key_bytes(HEAD, key), value: None }
 }
 
-/// Forgets all windows of a share partition.
+/// Builds tombstones for all windows of a share partition.
 pub(super) fn windows<'a>(key: &'a ShareKey, kept: &'a Kept) -> impl Iterator<Item = Record> + 'a {
     kept.windows
         .iter()
         .map(move |window| Record { key: key_bytes(WINDOW, &(key, window.index)), value: None })
 }
 
-/// What a leader has written.
+/// Builds the records that persist a leader's update: the new head record, and a record or tombstone for each
+/// changed window.
 pub(super) fn write(key: &ShareKey, kept: &Kept, store: &Store) -> Vec<Record> {
     let at = Some((store.revision, store.start));
     let kept = Kept { owner: kept.owner, leader_epoch: kept.leader_epoch, at, ..Kept::default() };
@@ -76,7 +81,8 @@ pub(super) fn write(key: &ShareKey, kept: &Kept, store: &Store) -> Vec<Record> {
     std::iter::once(head(key, &kept)).chain(windows).collect()
 }
 
-/// Applies a record. After compaction a window may stand before its head, which is written more often.
+/// Applies a record to the state. After compaction a window may precede its head record, which is rewritten
+/// more often.
 pub(super) fn replay(durable: &mut SortedMap<ShareKey, Kept>, record: &Record) -> Result<(), ReplayError> {
     let kind = record.key.first_chunk().map(|kind| i16::from_be_bytes(*kind));
     let key = record.key.get(2..).unwrap_or_default();
@@ -154,7 +160,7 @@ fn read_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ReplayError> {
     read_beginning(bytes).map(|(value, _)| value)
 }
 
-/// A value, and what stands behind it.
+/// Decodes a versioned value from the start of `bytes`, and returns it with the remaining bytes.
 fn read_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), ReplayError> {
     match bytes.split_first() {
         Some((&VERSION, value)) => postcard::take_from_bytes(value).map_err(|_| MALFORMED),

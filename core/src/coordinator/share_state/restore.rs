@@ -1,4 +1,4 @@
-//! What a restored cluster has to change in the share partitions of a backup.
+//! Adjusts the share partition state from a backup to the log end offsets of the restored cluster.
 
 use super::{Kept, ShareKey, records};
 use crate::coordinator::Record;
@@ -6,9 +6,10 @@ use crate::ids::Offset;
 use crate::share::Store;
 
 impl Kept {
-    /// The records that forget the offsets from the partition's `end` on; none if the state says nothing of them.
+    /// Returns the records that discard the state of all offsets from the partition's `end` onwards. The result
+    /// is empty if the state covers no such offsets.
     ///
-    /// New records will get those offsets, and must not count as delivered or done.
+    /// New records will reuse those offsets, and must not count as delivered or finished.
     pub fn cut_at(&self, key: &ShareKey, end: Offset) -> Vec<Record> {
         let Some((revision, start)) = self.at else { return Vec::new() };
         let mut store = Store {
@@ -57,9 +58,9 @@ mod tests {
         ] {
             let mut durable = SortedMap::from([(key.clone(), kept.clone())]);
             for record in kept.cut_at(&key, Offset(end)) {
-                records::replay(&mut durable, &record).expect("its own records");
+                records::replay(&mut durable, &record).expect("the truncation records are valid");
             }
-            let state = durable[&key].state().expect("the state stays");
+            let state = durable[&key].state().expect("truncation retains the state");
             assert_eq!((state.start, state.windows), (Offset(start), left), "end {end}");
         }
     }

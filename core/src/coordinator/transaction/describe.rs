@@ -1,4 +1,4 @@
-//! DescribeTransactions and ListTransactions: transactions as operators see them (KIP-664).
+//! Handles DescribeTransactions and ListTransactions (KIP-664).
 
 use std::sync::Arc;
 
@@ -14,10 +14,12 @@ use crate::pattern::{Pattern, PatternLimits};
 use crate::sorted::SortedSet;
 use crate::time::Timestamp;
 
-/// States that Kafka has and we do not. A filter may name them.
+/// Transaction states that exist in Kafka but not in Highwater. A ListTransactions filter may name them without
+/// an error.
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// One id. Of a transaction that ends it names the partitions that still lack their marker.
+/// Describes the transaction of one transactional id. For a decided transaction, lists only the partitions that
+/// still lack their marker.
 pub(super) fn describe(
     id: &str,
     durable: &TransactionDurable,
@@ -49,17 +51,18 @@ pub(super) fn describe(
     })
 }
 
-/// Which ids are listed.
+/// The filter of a ListTransactions request: states, producer ids and minimum duration.
 #[derive(Clone, Debug)]
 pub struct ListFilter {
     states: Vec<Status>,
-    /// Empty for all.
+    /// The producer ids to list; empty to list all.
     producer_ids: Arc<SortedSet<i64>>,
     older_than_ms: i64,
 }
 
 impl ListFilter {
-    /// The filter of a request, and the names in it that are no states.
+    /// Builds the filter for a ListTransactions request. Also returns the requested state names that are
+    /// unknown.
     pub fn of(request: &ListTransactionsRequest) -> (Self, Vec<String>) {
         let names = &request.state_filters;
         let is_wanted = |status: &Status| names.is_empty() || names.iter().any(|name| name == status.name());
@@ -95,7 +98,8 @@ impl ListFilter {
     }
 }
 
-/// Compiles the pattern that whole ids must match (KIP-1152), for ids of at most so many bytes. Compiling and matching may be slow.
+/// Compiles the pattern that a transactional id must match in full (KIP-1152), for ids of up to
+/// `longest_id_bytes` bytes. Both compiling and matching may be slow.
 pub fn id_pattern(text: &str, longest_id_bytes: usize) -> Result<Pattern, ErrorCode> {
     Pattern::compile(text, PatternLimits::for_ids_of(longest_id_bytes))
         .map_err(|_| ErrorCode::InvalidRegularExpression)

@@ -1,40 +1,41 @@
-//! What an operator wants to know of transactions.
+//! Events that the transaction coordinator logs for operators.
 
 use std::fmt;
 
-/// A transaction that did not end as its producer meant it to.
+/// A log event about a transaction that did not end as its producer intended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionEvent {
-    /// It was open for too long.
+    /// The coordinator aborted a transaction that exceeded its timeout.
     TimedOut {
-        /// Its transactional id.
+        /// The transactional id.
         id: String,
-        /// Its producer.
+        /// The `client.id` and address of the transaction's producer.
         client: String,
-        /// How long it was allowed to be open.
+        /// The transaction timeout that was exceeded, in milliseconds.
         timeout_ms: i32,
     },
-    /// Another producer took the id.
+    /// The coordinator aborted a transaction because another producer took over its transactional id.
     Fenced {
-        /// Its transactional id.
+        /// The transactional id.
         id: String,
-        /// The producer that had it.
+        /// The `client.id` and address of the fenced producer.
         client: String,
     },
-    /// Another client ended it in its producer's name, as `highwater txn abort` does.
+    /// Another client aborted the transaction on behalf of its producer, as `highwater txn abort` does.
     AbortedBy {
-        /// Its transactional id.
+        /// The transactional id.
         id: String,
-        /// Its producer.
+        /// The `client.id` and address of the transaction's producer.
         client: String,
-        /// The other client.
+        /// The `client.id` and address of the client that aborted the transaction.
         by: String,
     },
-    /// A partition does not take its marker.
+    /// A decided transaction cannot complete, because a partition has not confirmed its marker after many
+    /// retries.
     Stuck {
-        /// Its transactional id.
+        /// The transactional id.
         id: String,
-        /// The first such partition.
+        /// The first partition that lacks its marker, formatted as `topic-index`.
         partition: String,
     },
 }

@@ -1,8 +1,9 @@
-//! Partitions that join a large transaction together, with one record.
+//! Batches the partitions that are added to a large transaction into one log record.
 //!
-//! Each record of a transaction lists all its partitions. Under KIP-890 the leader of each partition asks for itself, so a record for
-//! each question would make the log grow with the square of the partitions. Instead the questions wait until they would double the
-//! transaction, or until no more come. To a leader that is a message that came a little later.
+//! Each record of a transaction lists all its partitions. Under KIP-890 each partition's leader sends its own
+//! request, so one record per request would make the log grow quadratically with the partition count. Instead,
+//! requests wait until they would double the transaction's size, or until no more arrive. To a leader, this
+//! looks like a slightly delayed message.
 
 use std::time::Duration;
 
@@ -10,33 +11,35 @@ use super::questions::Addition;
 use crate::ids::Token;
 use crate::time::Instant;
 
-/// How long the next question is waited for.
+/// How long a batch of partition additions waits for the next request before it is written.
 const PAUSE_MAX: Duration = Duration::from_millis(2);
-/// How long the first question waits. A leader asks again after twice that time.
+/// The longest time that the first request in a batch of partition additions waits. A leader retries after
+/// twice this time.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// The questions that wait, all of one producer and one open transaction.
+/// A batch of pending requests to add partitions, all for the same producer and ongoing transaction.
 #[derive(Debug)]
 pub(super) struct Joining {
-    /// All their partitions.
+    /// The combined partitions of all requests in the batch.
     pub(super) addition: Addition,
-    /// Who has asked.
+    /// The reply tokens of the requests in the batch.
     pub(super) tokens: Vec<Token>,
-    /// How many partitions the transaction had before.
+    /// The number of partitions in the transaction when the batch started.
     partitions_before: usize,
     since: Instant,
 }
 
 impl Joining {
-    /// Nobody waits yet. `first` is the question that is about to.
+    /// Creates an empty batch for the producer of `first`. The caller must still `push` that request.
     pub(super) const fn begin(now: Instant, first: &Addition, partitions_before: usize) -> Self {
         let addition = Addition { partitions: Vec::new(), ..*first };
         Self { addition, tokens: Vec::new(), partitions_before, since: now }
     }
 
-    /// Takes a question. Returns until when all of them wait; `None` if they wait no longer.
+    /// Adds a request to the batch. Returns the batch's new deadline, or `None` if the batch must be written
+    /// now.
     pub(super) fn take(&mut self, now: Instant, token: Token, addition: &Addition) -> Option<Instant> {
-        // Whatever ends an epoch adds the waiting partitions first.
+        // Every operation that ends a producer epoch flushes the pending additions first.
         debug_assert_eq!(addition.producer, self.addition.producer);
         self.addition.partitions.extend_from_slice(&addition.partitions);
         self.addition.metadata_offset = self.addition.metadata_offset.max(addition.metadata_offset);

@@ -1,11 +1,12 @@
-//! The messages between the coordinator of a transaction and the leaders of its partitions.
+//! Messages between a transaction coordinator and the leaders of the transaction's partitions.
 //!
-//! ```text
-//!  leader ──AddPartition──▶ coordinator ──PartitionAdded──▶ leader    before the first write of a transaction
-//!  coordinator ──Mark──▶ leader ──Marked──▶ coordinator               after its end
-//! ```
+//! - Before a transaction's first write to a partition, the leader sends `AddPartition`, and the coordinator
+//!   replies with `PartitionAdded`.
+//! - After the decision to commit or abort, the coordinator sends `WriteMarker`, and the leader replies with
+//!   `MarkerWritten`.
 //!
-//! Each may be lost, late or doubled: the sender repeats it, and a [`TransactionNumber`] tells what is outdated. The bytes are postcard.
+//! Any message may be lost, delayed or duplicated. The sender retries, and a [`TransactionNumber`] identifies
+//! outdated messages. Messages are encoded with postcard.
 
 use highwater_protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -18,37 +19,41 @@ use crate::coordinator::{Producer, Question};
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token, TopicPartition};
 use crate::metadata::MetadataImage;
 
-/// How a transaction ends.
+/// The coordinator's decision to commit or abort a transaction, from which partition leaders write the markers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// In whose name the markers go.
+    /// The producer id and epoch to write in the markers.
     pub producer: Producer,
-    /// Which transaction, and who says so.
+    /// Identifies the transaction, and the epoch of the coordinator that sends the decision.
     pub transaction_number: TransactionNumber,
-    /// Commit or abort.
+    /// Whether the transaction commits or aborts.
     pub marker: Marker,
-    /// A partition that metadata of this offset or a later one lack was deleted.
+    /// A metadata offset at which all the transaction's partitions existed. A partition that is missing at this
+    /// or a later offset was deleted.
     pub metadata_offset: Offset,
-    /// Leads back to the coordinator.
+    /// The transactional id, which routes the leader's reply back to the coordinator.
     pub transactional_id: String,
 }
 
-/// Names a question of a partition's leader.
+/// Identifies a partition leader's [`AddPartition`] request, so that the coordinator's reply can be routed and
+/// matched to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asking {
     pub partition: TopicPartition,
-    /// Who wants to write there.
+    /// The producer that wants to write to the partition.
     pub producer: Producer,
-    /// The leadership that asks, and its number for the question.
+    /// The leader epoch of the requesting leader, and the token that it assigned to the request.
     pub question: (LeaderEpoch, Token),
 }
 
-/// A leader asks whether its partition is part of a producer's open transaction.
+/// A partition leader's request to add its partition to a producer's transaction, or to verify that the
+/// producer has added it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddPartition {
     asking: Asking,
     transactional_id: String,
-    /// Its partition is filled in from the metadata on the way out.
+    /// The request for the coordinator. [`TxnMessage::route`] fills in the partition and metadata offset from
+    /// the metadata image.
     addition: Addition,
 }
 
@@ -63,7 +68,8 @@ impl AddPartition {
         Self { asking, transactional_id, addition }
     }
 
-    /// The request to the coordinator, and what makes a message of its reply.
+    /// Converts the message into a coordinator request, and a function that turns the coordinator's reply into
+    /// the message for the leader.
     pub(crate) fn into_request(self) -> (TransactionRequest, impl FnOnce(TransactionReply) -> TxnMessage) {
         let Self { asking, transactional_id, addition } = self;
         let answer =
@@ -72,36 +78,41 @@ impl AddPartition {
     }
 }
 
-/// See the [module](self). Grows at the end only.
+/// A message between a transaction coordinator and a partition leader; see the [module](self). Only add
+/// variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnMessage {
-    /// A producer wants to write.
+    /// Asks the coordinator to add or verify a partition before a producer's first transactional write to it.
     AddPartition(AddPartition),
-    /// The transaction that has the partition, or Kafka's number of an error.
+    /// The coordinator's reply to `AddPartition`: the number of the transaction that includes the partition, or
+    /// a Kafka error code.
     PartitionAdded(Asking, Result<TransactionNumber, i16>),
-    /// The partition is to get a marker.
+    /// Tells the partition's leader to write a commit or abort marker.
     Mark(Decision, TopicPartition),
-    /// It needs that marker no longer.
+    /// Tells the coordinator that the partition no longer needs the marker, for example because the marker is
+    /// committed or the partition was deleted.
     Marked(Decision, TopicPartition),
 }
 
-/// A message with the partition whose cell is to get it.
+/// A transaction message together with its destination partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The partition.
+    /// The partition whose cell must receive the message.
     pub to: TopicPartition,
     pub message: TxnMessage,
 }
 
 impl TxnMessage {
-    /// The transactional id, if this routed message asks whether its producer may commit the offsets of a group.
+    /// Returns the transactional id if this message asks to add or verify a partition of `__consumer_offsets`,
+    /// that is, for a transactional offset commit. The message must already be routed.
     pub fn committer_of_offsets(&self) -> Option<&str> {
         let Self::AddPartition(AddPartition { transactional_id, addition, .. }) = self else { return None };
         let has_offsets = addition.partitions.iter().any(|(_, topic)| topic == OFFSETS.name);
         has_offsets.then_some(transactional_id)
     }
 
-    /// Finds the broker that is to get the message; `None` while there is none.
+    /// Resolves the message's destination partition and that partition's leader. Returns `None` while the
+    /// partition is unknown or has no leader.
     pub fn route(mut self, image: &MetadataImage) -> Option<(BrokerId, Route)> {
         let to = match &mut self {
             Self::AddPartition(AddPartition { asking, transactional_id, addition }) => {
@@ -123,12 +134,12 @@ impl TxnMessage {
 }
 
 impl Route {
-    /// Its bytes.
+    /// Encodes the routed message for sending to a peer.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_allocvec(self).expect("numbers and text always serialize")
     }
 
-    /// Reads them; `None` for anything else.
+    /// Decodes a routed message, or returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }

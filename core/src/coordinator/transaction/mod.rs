@@ -1,13 +1,22 @@
-//! The transaction coordinator: who holds a transactional id, and how its transactions end (KIP-98, KIP-360, KIP-890).
+//! The transaction coordinator, which tracks the producer of each transactional id and completes its
+//! transactions (KIP-98, KIP-360, KIP-890).
 //!
-//! ```text
-//!  Empty ──add──▶ Ongoing ──EndTxn, time-out, InitProducerId──▶ Prepare… ──all markers are committed──▶ Complete… ──add──▶
-//! ```
+//! Each transactional id is in one [`TransactionState`]:
 //!
-//! The `Prepare…` record is the decision. Once it is committed, this coordinator and each successor send markers until every
-//! partition has one. Requests for the next transaction wait here meanwhile, where Kafka has the client ask again.
+//! | from | trigger | to |
+//! | --- | --- | --- |
+//! | `Empty`, `Complete` | a partition is added | `Ongoing` |
+//! | `Ongoing` | EndTxn, timeout or InitProducerId | `Prepare` |
+//! | `Empty`, `Complete` | an EndTxn that aborts and bumps the epoch (KIP-890) | `Prepare` |
+//! | `Prepare` | all markers are committed | `Complete` |
+//! | `Empty`, `Complete` | InitProducerId | `Empty` |
 //!
-//! `planner` decides, `state` is what the log says, `message` is what passes between the coordinator and partitions.
+//! The `Prepare` record is the decision to commit or abort. Once it is committed, this coordinator and each
+//! successor send markers until every partition has one. Meanwhile the coordinator queues requests for the next
+//! transaction, whereas Kafka makes the client retry.
+//!
+//! `planner` makes the decisions, `state` defines the persisted state, and `message` defines the messages
+//! between the coordinator and partition leaders.
 
 mod describe;
 mod event;
@@ -35,18 +44,21 @@ pub use message::{AddPartition, Asking, Decision, Route, TxnMessage};
 pub use questions::{TransactionReply, TransactionRequest};
 pub use state::{Status, Transaction, TransactionDurable};
 
-/// The limits of transactions.
+/// The settings of the transaction coordinator.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionConfig {
-    /// `transaction.max.timeout.ms`
+    /// The longest transaction timeout that a producer may request (`transaction.max.timeout.ms`).
     pub timeout_ms_max: i32,
-    /// `transactional.id.expiration.ms`
+    /// How long an unused transactional id is retained (`transactional.id.expiration.ms`).
     pub id_expiration_ms: i64,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`
+    /// The interval between checks for expired transactional ids
+    /// (`transaction.remove.expired.transaction.cleanup.interval.ms`).
     pub expiration_check_interval: Duration,
-    /// The last epoch that a client gets. One more must be left for the markers that end it.
+    /// The highest producer epoch that a client receives. One higher epoch must remain available for the
+    /// markers that fence it.
     pub epoch_last: ProducerEpoch,
-    /// A transaction with fewer partitions has short records, and none of its partitions waits for others. At least 1.
+    /// The partition count from which a transaction batches the addition of further partitions. Smaller
+    /// transactions have short records, so they add each partition immediately. Must be at least 1.
     pub large_partitions_min: usize,
 }
 
@@ -62,52 +74,56 @@ impl Default for TransactionConfig {
     }
 }
 
-/// Decides for the transactional ids of one partition.
+/// The coordinator for the transactional ids of one partition of `__transaction_state`.
 #[derive(Clone, Debug)]
 pub struct TransactionCoordinator {
     config: TransactionConfig,
     append_bytes_max: usize,
 }
 
-/// The transactions whose markers are on their way, and those whose next partitions wait for one record.
+/// The transaction coordinator's in-memory state, by transactional id: decided transactions whose markers are
+/// in flight, and partitions that wait to be added in one record.
 #[derive(Debug, Default)]
 pub struct TransactionVolatile {
     ending: SortedMap<String, Ending>,
     joining: SortedMap<String, Joining>,
 }
 
+/// The progress of a decided transaction whose markers are not all committed yet.
 #[derive(Debug)]
 struct Ending {
+    /// The partitions that have not confirmed their marker yet.
     unmarked: SortedSet<TopicPartition>,
-    /// How often the markers were sent.
+    /// The number of times that the coordinator has sent the markers.
     rounds: u32,
-    /// Requests that wait for the end, oldest first.
+    /// Requests that wait for the transaction to complete, oldest first.
     held: VecDeque<Held>,
 }
 
+/// A request that waits until the previous transaction of its transactional id has completed.
 #[derive(Debug)]
 struct Held {
     token: Token,
     request: TransactionRequest,
     until: Instant,
-    /// This InitProducerId request aborted the open transaction and raised the epoch. When it is handled again, it gets that
-    /// epoch and does not raise it a second time.
+    /// Whether this InitProducerId request aborted the open transaction and bumped the epoch. If so, it
+    /// receives that epoch when it is handled again, without a second bump.
     has_fenced: bool,
 }
 
-/// What the coordinator waits for.
+/// The timers of the transaction coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TransactionTimer {
-    /// The time-out of this id's open transaction, or the next round of its markers.
+    /// The timeout of this transactional id's ongoing transaction, or the next retry of its markers.
     Of(String),
-    /// The record for the partitions that wait to join this id's transaction.
+    /// The deadline for adding the batched partitions to this transactional id's transaction.
     Joining(String),
-    /// The next look for ids that nobody uses.
+    /// The next periodic check for expired transactional ids.
     Expiry,
 }
 
 impl TransactionCoordinator {
-    /// A coordinator with these limits, on a topic that takes batches of so many bytes.
+    /// Creates a coordinator for a topic that accepts batches of up to `append_bytes_max` bytes.
     pub const fn new(config: TransactionConfig, append_bytes_max: usize) -> Self {
         Self { config, append_bytes_max }
     }
@@ -267,11 +283,11 @@ impl Coordinator for TransactionCoordinator {
         let decided = durable.open().filter(|(_, transaction)| transaction.status != Status::Ongoing);
         assert!(
             decided.map(|(id, _)| id).eq(volatile.ending.keys()),
-            "each decision has its markers on their way"
+            "exactly the decided transactions must have markers in flight"
         );
         assert!(
             volatile.ending.values().all(|ending| !ending.unmarked.is_empty()),
-            "the last marker ends a transaction"
+            "a transaction must complete with its last marker"
         );
     }
 }

@@ -1,4 +1,5 @@
-//! The decisions about one transactional id.
+//! Plans the state transitions, replies and markers of one transactional id, in response to requests and
+//! timers.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,28 +19,35 @@ use crate::ids::{ProducerId, Token, TopicPartition};
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// The pause before markers are sent again. It grows with the first rounds.
+/// The base delay before markers are sent again. The delay grows linearly during the first `BACKOFF_ROUNDS_MAX`
+/// rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const ROUNDS_GROWING: u32 = 5;
-/// The round in which the operator hears of missing markers: after ten seconds.
+/// The round of marker retries in which the coordinator logs the transaction as stuck. It is reached after
+/// about ten seconds.
 const ROUND_REPORTED: u32 = 23;
-/// How long a request waits for the transaction before it, and how many do.
+/// How long a request waits for the previous transaction to complete before it is rejected.
 const HELD_TIME_MAX: Duration = Duration::from_secs(1);
+/// The maximum number of requests that wait for one transaction to complete.
 const HELD_MAX: usize = 10_000;
-/// What is kept of a client's name.
+/// The maximum length of a persisted client description, in characters.
 const CLIENT_CHARS_MAX: usize = 200;
-/// Room for what the later records of a transaction add to the one with its partitions.
+/// The bytes reserved for fields that later records of a transaction add to the record that lists its
+/// partitions.
 const RECORD_GROWTH_BYTES: usize = 128;
 
-/// The answer to a request that has to wait for markers.
+/// The error for a request that must wait until the previous transaction's markers are committed.
 const BUSY: ErrorCode = ErrorCode::ConcurrentTransactions;
 
-/// One plan for one id. It may take several steps, each of which sees the state that the one before has stored.
+/// Builds one plan for one transactional id. A plan may contain several transitions, and each sees the state
+/// that the previous transition stored.
 pub(super) struct TransactionPlanner<'a> {
     coordinator: &'a TransactionCoordinator,
     now: Now,
     id: &'a str,
+    /// The transaction's state in the log before this plan; `None` for an unknown transactional id.
     logged: Option<&'a Transaction>,
+    /// The latest state that this plan has appended, which supersedes `logged`.
     stored: Option<Transaction>,
     volatile: &'a mut TransactionVolatile,
     plan: &'a mut Plan<TransactionCoordinator>,
@@ -80,7 +88,7 @@ impl<'a> TransactionPlanner<'a> {
             TransactionRequest::Add(_, addition) if self.may_wait(addition) => {
                 return self.join(token, addition);
             }
-            // They came first, and these may end their transaction.
+            // Pending additions arrived first, and these requests may end their transaction.
             TransactionRequest::Init(..) | TransactionRequest::End(..) => self.add_joining(),
             _ => {}
         }
@@ -96,7 +104,7 @@ impl<'a> TransactionPlanner<'a> {
                 return self.plan.reply_now(token, TransactionReply::Marked(()));
             }
             TransactionRequest::Describe(_) | TransactionRequest::List(_) => {
-                unreachable!("they change nothing")
+                unreachable!("read-only requests do not use the planner")
             }
         };
         match (&request, &reply) {
@@ -122,7 +130,8 @@ impl<'a> TransactionPlanner<'a> {
             (_, TransactionReply::Add(Ok(_))) if planted!(TransactionLogged, true, false) => {
                 self.plan.reply_now(token, reply);
             }
-            // The partition tells an outdated answer by its transaction number.
+            // No confirming record is needed: the partition detects an outdated reply by its transaction
+            // number.
             (TransactionRequest::Add(_, addition), TransactionReply::Add(Ok(_)))
                 if addition.kind != AdditionKind::Announced =>
             {
@@ -132,7 +141,8 @@ impl<'a> TransactionPlanner<'a> {
         }
     }
 
-    /// Whether a leader wants to add a partition to a large open transaction.
+    /// Whether `addition` should be batched: it comes from a leader and adds a new partition to a large ongoing
+    /// transaction.
     fn may_wait(&self, addition: &Addition) -> bool {
         let Ok(current) = self.held_by(addition.producer) else { return false };
         addition.kind == AdditionKind::Implied
@@ -141,7 +151,7 @@ impl<'a> TransactionPlanner<'a> {
             && addition.partitions.iter().any(|(at, _)| !current.includes(*at))
     }
 
-    /// Lets a leader's question wait for the next ones.
+    /// Adds a leader's request to the batch of pending additions, and flushes the batch if it is due.
     fn join(&mut self, token: Token, addition: &Addition) {
         let (now, current) = (self.now.mono, self.stored.as_ref().or(self.logged));
         let begin = || Joining::begin(now, addition, current.map_or(0, |it| it.partitions().count()));
@@ -152,7 +162,7 @@ impl<'a> TransactionPlanner<'a> {
         }
     }
 
-    /// Adds the partitions that wait, with one record, and answers their leaders.
+    /// Adds all pending partitions to the transaction with one record, and replies to their leaders.
     pub(super) fn add_joining(&mut self) {
         let Some(Joining { addition, tokens, .. }) = self.volatile.joining.remove(self.id) else { return };
         self.plan.cancel(TransactionTimer::Joining(self.id.to_owned()));
@@ -165,8 +175,9 @@ impl<'a> TransactionPlanner<'a> {
         }
     }
 
-    /// A coordinator that was replaced would fence a healthy producer, or call the wrong transaction committed. It cannot
-    /// commit a record, so each answer waits for one.
+    /// Replies once a record of this plan is committed, and rewrites the current state if the plan has no
+    /// record. A deposed coordinator could otherwise fence a healthy producer or report the wrong transaction
+    /// as committed; it cannot commit a record, so it never sends the reply.
     fn reply_confirmed(&mut self, token: Token, reply: TransactionReply) {
         if !guard!(TransactionAnswerConfirmed, !self.plan.records().is_empty()) {
             self.plan.append(record(self.id, self.logged));
@@ -174,7 +185,8 @@ impl<'a> TransactionPlanner<'a> {
         self.plan.reply_committed(token, reply);
     }
 
-    /// The state of the id, if `producer` holds it.
+    /// Returns the transactional id's state if `producer` is its current owner. Fails with `ProducerFenced` or
+    /// `InvalidProducerIdMapping` otherwise.
     fn held_by(&self, producer: Producer) -> Result<&Transaction, ErrorCode> {
         let transaction = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let holder = transaction.holder();
@@ -192,7 +204,8 @@ impl<'a> TransactionPlanner<'a> {
         if is_current { Ok(transaction) } else { Err(ErrorCode::ProducerFenced) }
     }
 
-    /// Moves on to another producer id if the present one has no epoch left.
+    /// Switches to an unused producer id if the current producer id's epochs are exhausted. Fails with
+    /// `NEEDS_PRODUCER_ID` if the request supplied none.
     fn renew_id(&self, transaction: &mut Transaction, unused: Option<ProducerId>) -> Result<(), ErrorCode> {
         if transaction.holder().epoch > self.coordinator.config.epoch_last {
             transaction.next_id = Some(unused.ok_or(NEEDS_PRODUCER_ID)?);
@@ -216,7 +229,8 @@ impl<'a> TransactionPlanner<'a> {
         };
         self.renew_id(&mut next, unused)?;
         let client: String = applicant.client.chars().take(CLIENT_CHARS_MAX).collect();
-        // An operator's tool acts in the producer's name, so only the client tells it from the producer.
+        // An operator's tool uses the producer's id and epoch, so only the client description distinguishes it
+        // from the producer.
         let is_other_client = applicant.was.is_some() && !next.client.is_empty() && next.client != client;
         if is_other_client && next.status == Status::Complete(Marker::Abort) {
             let (id, by) = (self.id.to_owned(), client.clone());
@@ -230,7 +244,9 @@ impl<'a> TransactionPlanner<'a> {
         Ok(producer)
     }
 
-    /// Ends the present epoch, unless nobody has used it and the applicant had the one before.
+    /// Bumps the producer epoch for an InitProducerId, unless the caller had the previous epoch and the current
+    /// epoch is still unused. Aborts an ongoing transaction, and fails with `BUSY` until its markers are
+    /// committed.
     fn take_over(&mut self, mut next: Transaction, was: Option<Producer>) -> Result<Transaction, ErrorCode> {
         let is_behind = was.is_some_and(|was| next.cause_for(was).is_some());
         if !is_behind && was.is_some_and(|was| self.held_by(was).is_err()) {
@@ -300,14 +316,16 @@ impl<'a> TransactionPlanner<'a> {
         };
         match next.cause_for(producer).filter(|_| ends_epoch) {
             Some(Cause::EndTxn) => return as_decided,
-            // The producer agrees with the time-out, and nobody has taken its place: it goes on.
+            // The producer's abort agrees with the timeout, and no other producer has taken over, so the
+            // producer may continue.
             Some(Cause::Timeout) if marker == Marker::Abort => {}
             _ => {
                 self.held_by(producer)?;
                 match next.status {
                     Status::Ongoing => {}
                     _ if !ends_epoch => return as_decided,
-                    // A first write may be on its way, so an abort ends the epoch although nothing is open.
+                    // A first write may be in flight, so an abort bumps the epoch even though no transaction is
+                    // open.
                     _ if marker == Marker::Abort => {}
                     _ => return Err(ErrorCode::InvalidTxnState),
                 }
@@ -331,16 +349,19 @@ impl<'a> TransactionPlanner<'a> {
         self.resume();
     }
 
-    /// A clock that was set back does not lengthen the time-out.
+    /// Returns the time until the transaction times out. The result never exceeds the transaction's timeout,
+    /// even if the wall clock was set back.
     fn time_left(&self, transaction: &Transaction) -> Duration {
         let left = i64::from(transaction.timeout_ms) - self.now.wall.ms_since(transaction.started).max(0);
         Duration::from_millis(u64::try_from(left).unwrap_or(0))
     }
 
-    /// Takes up an open transaction from the coordinator before.
+    /// Resumes an open transaction inherited from the previous coordinator.
     ///
-    /// That one may have completed it with a record that this log lacks and a later leader's has. A marker from here would then
-    /// end the producer's next transaction. So the decision is stored again: markers wait until this epoch has committed a record.
+    /// The previous coordinator may have completed the transaction with a record that this log lacks but a
+    /// later leader's log contains. A marker from this coordinator would then end the producer's next
+    /// transaction. The decision is therefore appended again, so that the markers wait until this epoch has
+    /// committed a record.
     pub(super) fn inherit(&mut self) {
         if self.logged.is_some_and(|logged| matches!(logged.status, Status::Prepare(_))) {
             self.plan.append(record(self.id, self.logged));
@@ -350,7 +371,7 @@ impl<'a> TransactionPlanner<'a> {
         self.resume();
     }
 
-    /// Starts the timer or the markers of an open transaction.
+    /// Arms the timeout of an ongoing transaction, or starts sending the markers of a decided transaction.
     fn resume(&mut self) {
         let Some(current) = self.current() else { return };
         if current.status == Status::Ongoing {
@@ -382,7 +403,8 @@ impl<'a> TransactionPlanner<'a> {
         self.decide(next, Marker::Abort);
     }
 
-    /// One round: markers for the partitions that have not answered, and an answer for whoever has waited long enough.
+    /// Runs one round of marker delivery: sends markers to the partitions that have not confirmed theirs,
+    /// rejects queued requests whose deadline has passed, and schedules the next round.
     fn send_markers(&mut self) {
         let Some(current) = self.stored.as_ref().or(self.logged) else { return };
         let transaction_number = self.transaction_number(current);

@@ -1,4 +1,5 @@
-//! What the transaction coordinator is asked, and what it answers. Most questions begin with the transactional id.
+//! The requests to the transaction coordinator and their reply types. The first field of most requests is the
+//! transactional id.
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -12,67 +13,70 @@ use crate::coordinator::Producer;
 use crate::coordinator::question::questions;
 use crate::ids::{Offset, ProducerId, TopicPartition};
 
-/// The answer to [`Init`] or [`End`] if it takes an unused producer id: ask again with one. No client gets this.
+/// The error with which [`Init`] and [`End`] report that they need an unused producer id. The broker must retry
+/// with such an id; clients never see this error.
 pub const NEEDS_PRODUCER_ID: ErrorCode = ErrorCode::UnknownProducerId;
 
-/// A producer that wants a transactional id, or its next epoch.
+/// The parameters of a producer's InitProducerId request, which takes over a transactional id or bumps its
+/// epoch.
 #[derive(Clone, Debug)]
 pub struct Applicant {
-    /// Who it was so far, unless it has just started (KIP-360).
+    /// The producer's current id and epoch (KIP-360); `None` if the producer has just started.
     pub was: Option<Producer>,
-    /// How long its transactions may stay open.
+    /// The transaction timeout that the producer requests, in milliseconds.
     pub timeout_ms: i32,
-    /// Its `client.id` and address, for operators.
+    /// The producer's `client.id` and address, which are shown to operators.
     pub client: String,
 }
 
-/// Partitions for a producer's transaction.
+/// A request to add partitions to a producer's transaction, or to verify that the transaction includes them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addition {
-    /// Who writes.
+    /// The id and epoch of the producer that owns the transaction.
     pub producer: Producer,
-    /// Each with the name of its topic.
+    /// The partitions to add or verify, each with its topic name.
     pub partitions: Vec<(TopicPartition, String)>,
-    /// The offset of metadata that have them all.
+    /// The offset of a metadata image that contains all the partitions.
     pub metadata_offset: Offset,
-    /// Who asks, and for what.
+    /// Whether the producer or a partition leader sent the request, and whether it adds or only verifies.
     pub kind: AdditionKind,
 }
 
-/// Who names partitions of a transaction.
+/// The origin and purpose of a request that names partitions of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdditionKind {
-    /// The producer adds them, before it writes there.
+    /// The producer adds the partitions explicitly before it writes to them.
     Announced,
-    /// Their leader asks whether the producer has done so.
+    /// The partition's leader only verifies that the producer has added the partition.
     Verified,
-    /// Their leader adds them, for a producer that leaves this to brokers (KIP-890).
+    /// The partition's leader adds the partition on behalf of a producer that leaves this to brokers (KIP-890).
     Implied,
 }
 
-/// How a producer wants its transaction to end.
+/// The parameters of a producer's EndTxn request.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionResult {
-    /// Who asks.
+    /// The id and epoch of the producer that ends the transaction.
     pub producer: Producer,
-    /// Commit or abort.
+    /// Whether to commit or abort the transaction.
     pub marker: Marker,
-    /// Whether the producer takes a new epoch from the answer (KIP-890).
+    /// Whether ending the transaction bumps the producer epoch, which the producer then reads from the response
+    /// (KIP-890).
     pub ends_epoch: bool,
 }
 
 questions! {
     TransactionCoordinator: TransactionRequest -> TransactionReply;
-    /// A producer takes the id over. A transaction that is open is aborted first.
+    /// Assigns the transactional id to a producer (InitProducerId). An open transaction is aborted first.
     Init(id: String, applicant: Applicant, unused: Option<ProducerId>) -> Result<Producer, ErrorCode>;
-    /// Partitions join the transaction, which begins if none is open.
+    /// Adds partitions to the transaction, and begins a transaction if none is open.
     Add(id: String, addition: Addition) -> Result<TransactionNumber, ErrorCode>;
-    /// The transaction ends. The answer says who the producer is from now on.
+    /// Commits or aborts the transaction. The reply contains the producer id and epoch to use from now on.
     End(id: String, outcome: TransactionResult, unused: Option<ProducerId>) -> Result<Producer, ErrorCode>;
-    /// A partition has committed its marker.
+    /// Reports that a partition has committed its transaction marker.
     Marked(decision: Decision, partition: TopicPartition) -> ();
-    /// One id is described.
+    /// Describes the transaction of one transactional id.
     Describe(id: String) -> Result<DescribeTransactionsResponseTransactionState, ErrorCode>;
-    /// The ids of this partition are listed.
+    /// Lists this coordinator's transactional ids that match the filter.
     List(filter: ListFilter) -> Result<Vec<ListTransactionsResponseTransactionState>, ErrorCode>;
 }

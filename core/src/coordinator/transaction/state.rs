@@ -1,4 +1,5 @@
-//! The durable state: one record for each transactional id, in Kafka's format with tagged fields of our own.
+//! The transaction coordinator's persisted state: one record per transactional id, in Kafka's format with
+//! additional Highwater tagged fields.
 
 use highwater_protocol::messages::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
 use highwater_protocol::{Message, Uuid};
@@ -12,21 +13,21 @@ use crate::time::Timestamp;
 pub(super) const KEY_VERSION: i16 = 0;
 const VALUE_VERSION: i16 = 1;
 
-/// Where the newest transaction of an id stands.
+/// The state of a transactional id's latest transaction. The parent module lists the transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// The producer has begun none.
+    /// The producer has not begun a transaction since InitProducerId.
     Empty,
-    /// It takes records.
+    /// The transaction is open and accepts records.
     Ongoing,
-    /// It is decided, and its markers are on their way.
+    /// The coordinator has decided to commit or abort, and the markers are in flight.
     Prepare(Marker),
-    /// All its partitions have their marker.
+    /// All partitions of the transaction have committed their marker.
     Complete(Marker),
 }
 
 impl Status {
-    /// In the order of their numbers in the log.
+    /// All transaction states, indexed by their numeric value in the log.
     pub const ALL: [Self; 6] = [
         Self::Empty,
         Self::Ongoing,
@@ -36,7 +37,7 @@ impl Status {
         Self::Complete(Marker::Abort),
     ];
 
-    /// Kafka's name.
+    /// Returns Kafka's name for the transaction state.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -48,12 +49,13 @@ impl Status {
         }
     }
 
-    /// Whether readers may have to wait for it.
+    /// Whether the transaction is ongoing or still awaits markers, and may therefore block `read_committed`
+    /// consumers.
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Ongoing | Self::Prepare(_))
     }
 
-    /// How it ends, once that is decided.
+    /// Returns whether the transaction commits or aborts, or `None` if that is not decided.
     pub const fn marker(self) -> Option<Marker> {
         match self {
             Self::Prepare(marker) | Self::Complete(marker) => Some(marker),
@@ -62,7 +64,7 @@ impl Status {
     }
 }
 
-/// Why an epoch has ended without another producer taking over.
+/// The reason why a producer epoch was bumped without another producer taking over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     EndTxn = 1,
@@ -70,25 +72,28 @@ pub(super) enum Cause {
     Timeout = 3,
 }
 
-/// A transactional id with its newest transaction.
+/// The persisted state of a transactional id, including its latest transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Who writes; while it ends, in whose name the markers go.
+    /// The producer id and epoch of the transaction. While the transaction is ending, the markers carry these
+    /// values.
     pub producer: Producer,
-    /// Where it stands.
+    /// The state of the latest transaction.
     pub status: Status,
-    /// When it began.
+    /// The time at which the latest transaction began.
     pub started: Timestamp,
     pub(super) updated: Timestamp,
     pub(super) timeout_ms: i32,
     pub(super) number: Sequence,
-    /// The partitions, by the id and name of their topic.
+    /// The transaction's partitions: for each topic id, the topic name and partition indexes.
     pub(super) topics: SortedMap<TopicId, (String, SortedSet<PartitionIndex>)>,
     pub(super) metadata_offset: Offset,
-    /// The producer id that takes over after the markers, because this one has no epoch left.
+    /// The producer id that takes over once the markers are committed, because the current producer id's epochs
+    /// are exhausted.
     pub(super) next_id: Option<ProducerId>,
     pub(super) previous_id: Option<ProducerId>,
-    /// The producer may not have heard of its present epoch: who it was before.
+    /// The producer's id and epoch before the last epoch bump, and the cause of the bump. The producer may not
+    /// have learned its new epoch yet, and may retry with these values.
     pub(super) former: Option<(Producer, Cause)>,
     pub(super) client: String,
 }
@@ -111,23 +116,26 @@ impl Transaction {
         }
     }
 
-    /// Who may begin the next transaction.
+    /// Returns the producer id and epoch that may begin the next transaction.
     pub(super) fn holder(&self) -> Producer {
         self.next_id.map_or(self.producer, |id| Producer { id, epoch: ProducerEpoch(0) })
     }
 
-    /// Why the epoch of `producer` has ended, if it may go on in the present one.
+    /// Returns the cause of the last epoch bump if `producer` had the previous epoch and may continue in the
+    /// current epoch; otherwise `None`.
     pub(super) fn cause_for(&self, producer: Producer) -> Option<Cause> {
         self.former.filter(|(former, _)| *former == producer).map(|(_, cause)| cause)
     }
 
-    /// Fences what was sent so far. Without a cause the producer itself is fenced.
+    /// Increments the producer epoch, which fences all requests sent so far. With a `cause`, the same producer
+    /// may continue in the new epoch; with `None`, the producer itself is fenced.
     pub(super) fn end_epoch(&mut self, cause: Option<Cause>) {
         self.former = cause.map(|cause| (self.producer, cause));
         self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
     }
 
-    /// No marker is owed under the present producer id, so the next one can take over.
+    /// Sets `status`, clears the partitions and switches to the next producer id, if there is one. Call this
+    /// only when no markers are outstanding for the current producer id.
     pub(super) fn close(&mut self, status: Status) {
         self.previous_id = self.next_id.map(|_| self.producer.id).or(self.previous_id);
         (self.producer, self.next_id, self.status) = (self.holder(), None, status);
@@ -138,7 +146,7 @@ impl Transaction {
         self.topics.get(&at.topic_id).is_some_and(|(_, indexes)| indexes.contains(&at.partition))
     }
 
-    /// Its partitions, with the names of their topics.
+    /// Returns the transaction's partitions, each with its topic name.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &str)> {
         self.topics.iter().flat_map(|(&topic_id, (name, indexes))| {
             indexes.iter().map(move |&partition| (TopicPartition { topic_id, partition }, name.as_str()))
@@ -201,11 +209,12 @@ impl Transaction {
     }
 }
 
-/// What replaying a partition of `__transaction_state` gives.
+/// The state that results from replaying one partition of `__transaction_state`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionDurable {
     pub(super) transactions: SortedMap<String, Transaction>,
-    /// Some clients take a new id for each transaction, so the open ones are few among many.
+    /// The transactional ids with an open transaction. This index avoids a full scan, because some clients use
+    /// a new id for each transaction, so few of the many ids are open.
     open: SortedSet<String>,
 }
 
@@ -226,23 +235,23 @@ impl TransactionDurable {
         Ok(())
     }
 
-    /// The transactions that are open, by their ids.
+    /// Returns the open transactions, ordered by transactional id.
     pub fn open(&self) -> impl Iterator<Item = (&String, &Transaction)> {
         self.open.iter().map(|id| (id, &self.transactions[id]))
     }
 }
 
-/// Whether a record can have this transactional id as its key.
+/// Whether `id` is a valid transactional id: not empty, and short enough for a record key.
 pub(super) const fn is_id(id: &str) -> bool {
     !id.is_empty() && id.len() <= i16::MAX as usize
 }
 
-/// The record that sets or removes an id.
+/// Builds the record that stores a transactional id's state, or a tombstone if `transaction` is `None`.
 pub(super) fn record(id: &str, transaction: Option<&Transaction>) -> Record {
     let key = TransactionLogKey { transactional_id: id.to_owned() }.to_versioned_bytes(KEY_VERSION);
     let value = transaction.map(|transaction| transaction.to_value().to_versioned_bytes(VALUE_VERSION));
     Record {
-        key: key.expect("an id that is too long is refused"),
-        value: value.transpose().expect("names of topics and clients are short"),
+        key: key.expect("overlong transactional ids are rejected earlier"),
+        value: value.transpose().expect("topic and client names are short enough to encode"),
     }
 }

@@ -1,4 +1,5 @@
-//! The coordinator alone, with three epochs for each producer id and partitions that answer when the test says so.
+//! Unit tests of the transaction coordinator. Each producer id has only three epochs, and the tests decide when
+//! partitions confirm their markers.
 
 use super::questions::{
     Add, Addition, AdditionKind, Applicant, End, Init, Marked, NEEDS_PRODUCER_ID, TransactionResult,
@@ -49,7 +50,7 @@ fn end(marker: Marker, unused: Option<ProducerId>) -> End {
 }
 
 impl Bench {
-    /// With an open transaction in the last epoch.
+    /// Creates a fixture with an ongoing transaction in the last epoch of its producer id.
     fn new() -> Self {
         let config = TransactionConfig { epoch_last: LAST.epoch, ..TransactionConfig::default() };
         let mut bench = Self {
@@ -69,7 +70,7 @@ impl Bench {
         bench
     }
 
-    /// The first reply of a step.
+    /// Runs one coordinator step, replays its records and collects its outputs. Returns the step's first reply.
     fn step(
         &mut self,
         step: impl FnOnce(&mut Self, &mut Plan<TransactionCoordinator>),
@@ -99,7 +100,8 @@ impl Bench {
         self.step(|me, plan| me.coordinator.plan_timeout(me.now, &mut me.volatile, &me.durable, timer, plan))
     }
 
-    /// The partition takes its marker, which has to fence the last epoch.
+    /// Confirms the last marker sent, and asserts that its epoch fences the producer's last epoch. Returns the
+    /// first resulting reply.
     fn mark(&mut self, marker: Marker) -> Option<TransactionReply> {
         let decision = self.sent.pop().unwrap();
         assert_eq!((decision.producer, decision.marker), (producer(1, 3), marker));
@@ -120,7 +122,8 @@ fn the_last_commit_of_a_producer_id_gives_the_next_id_through_a_fail_over() {
     assert_eq!(bench.ask(add(LAST)), Some(Err(ErrorCode::ProducerFenced)));
 }
 
-/// The shard holds markers back until the records of their plan are committed, which a deposed coordinator cannot achieve.
+/// The shard withholds markers until the records of their plan are committed, which a deposed coordinator
+/// cannot achieve.
 #[test]
 fn the_markers_of_an_inherited_decision_wait_for_a_record_of_the_new_coordinator() {
     let mut bench = Bench::new();
@@ -131,7 +134,7 @@ fn the_markers_of_an_inherited_decision_wait_for_a_record_of_the_new_coordinator
     });
 }
 
-/// kafka#18758
+/// Regression test for kafka#18758.
 #[test]
 fn a_successor_in_the_last_epoch_gets_the_next_id() {
     let mut bench = Bench::new();
@@ -140,7 +143,7 @@ fn a_successor_in_the_last_epoch_gets_the_next_id() {
     assert_eq!(bench.ask(init(Some(LAST), None)), Some(Err(ErrorCode::ProducerFenced)));
 }
 
-/// kafka#21506
+/// Regression test for kafka#21506.
 #[test]
 fn a_time_out_in_the_last_epoch_leads_to_the_next_id() {
     for aborts in [true, false] {
@@ -151,7 +154,7 @@ fn a_time_out_in_the_last_epoch_leads_to_the_next_id() {
         assert_eq!(
             bench.ask(add(producer(1, 3))),
             Some(Err(ErrorCode::ProducerFenced)),
-            "that epoch is for markers"
+            "the epoch is reserved for markers"
         );
         for unused in [Some(NEXT.id), None] {
             let next = if aborts {
@@ -196,7 +199,8 @@ fn partitions_that_no_record_can_hold_are_refused() {
     assert_eq!(Bench::new().ask(many), Some(Err(ErrorCode::RecordListTooLarge)));
 }
 
-/// The leaders of further partitions have asked one by one, until the transaction would have so many.
+/// Creates a fixture in which leaders have requested one partition each, so that the transaction has `count`
+/// partitions once all pending additions are flushed.
 fn bench_with_partitions(count: i32) -> Bench {
     let mut bench = Bench::new();
     bench.coordinator.append_bytes_max = 1 << 20;
@@ -212,7 +216,7 @@ fn bench_with_partitions(count: i32) -> Bench {
 #[test]
 fn the_log_grows_with_the_partitions_of_a_transaction_and_not_with_their_square() {
     let mut bench = bench_with_partitions(3000);
-    assert!(bench.replies.len() < 2999, "the last ones wait for more");
+    assert!(bench.replies.len() < 2999, "the last additions are still pending");
     bench.due(TransactionTimer::Joining(ID.to_owned()));
     assert_eq!(
         bench.replies.iter().filter(|reply| matches!(reply, TransactionReply::Add(Ok(_)))).count(),
@@ -250,7 +254,7 @@ fn an_abort_is_told_only_if_another_client_than_the_producer_made_it() {
         assert_eq!(bench.ask(end(Marker::Abort, Some(NEXT.id))), Some(Ok(NEXT)));
         let mut fence = init(Some(NEXT), None);
         fence.1.client = client.to_owned();
-        assert_eq!(bench.ask(fence), None, "it waits for the marker");
+        assert_eq!(bench.ask(fence), None, "the request waits for the marker");
         bench.mark(Marker::Abort);
         assert_eq!(bench.events.len(), told, "{:?}", bench.events);
         assert!(bench.events.iter().all(|event| event.contains(r#"of "till@a" is aborted by "operator@b""#)));

@@ -1,4 +1,7 @@
-//! Offsets that a mirror brings from another cluster. In each topic they follow the source until the group works on it here.
+//! Committed offsets that a mirror copies from a source cluster.
+//!
+//! In each topic, a group's offsets follow the source until the group becomes active in that topic on this
+//! cluster, by consuming it or committing to it. From then on, the mirror no longer overwrites them.
 
 use highwater_protocol::messages::{OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitValue};
 use highwater_protocol::{ErrorCode, Uuid};
@@ -13,46 +16,52 @@ use crate::ids::{Offset, PartitionIndex, Token, TopicId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
 
-/// Stands in the place of the leader epoch, and marks an offset as copied. Clients are told −1: the source's epochs mean nothing
-/// here, and Java's consumer gets no record while its committed epoch is ahead of the partition's.
+/// The leader epoch value that marks a stored offset as copied by a mirror. Clients receive -1 instead: the
+/// source's epochs are meaningless in this cluster, and the Java consumer receives no records while its
+/// committed epoch is ahead of the partition's epoch.
 pub(super) const COPIED_EPOCH: i32 = -2;
 
-/// Among copied offsets, this one says that the group has none in that partition any more.
+/// The offset that a mirror sends to delete a group's committed offset in a partition.
 pub const REMOVED_OFFSET: Offset = Offset(-1);
 
-/// What became of a group's copied offsets.
+/// The outcome of a mirror's request to store a group's offsets in the target cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetsCopied {
-    /// The group has them.
+    /// The coordinator accepted the copied offsets of all topics in the request.
     Taken,
-    /// The group works on one of the topics here, and keeps its own offsets in that one.
+    /// The group is active in at least one of the topics on this cluster, and keeps its own offsets for that
+    /// topic.
     WorksHere,
 }
 
-/// What a group has in the topics of a mirror.
+/// A group's offsets and activity in the mirrored topics of the target cluster, as the group coordinator
+/// reports them to the mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldGroup {
     /// The group's id.
     pub id: String,
-    /// Whether it is a share group. Its start offsets have another coordinator, so this one names no topics.
+    /// Whether the group is a share group. The share coordinator stores a share group's start offsets, so the
+    /// group coordinator leaves `topics` empty.
     pub is_share: bool,
-    /// Whether it has a member now.
+    /// Whether the group currently has any members.
     pub has_members: bool,
-    /// The topics in which it has offsets, or which it reads.
+    /// The mirrored topics in which the group has offsets or which it is consuming.
     pub topics: SortedMap<TopicId, HeldTopic>,
 }
 
-/// What a group has in one topic.
+/// A group's offsets and activity in one mirrored topic of the target cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldTopic {
-    /// Whether a member reads the topic here, or the group has committed there.
+    /// Whether the group is consuming the topic on this cluster, or has committed its own offsets for the topic
+    /// here.
     pub works_here: bool,
-    /// Each offset with its metadata.
+    /// The committed offset and its metadata string for each partition.
     pub offsets: SortedMap<PartitionIndex, (Offset, String)>,
 }
 
 impl GroupPlanner<'_> {
-    /// Plans the offsets of a mirror. Those that the group has already are written again only before they would expire.
+    /// Plans the write of offsets that a mirror copied, skipping topics in which the group is active locally.
+    /// An unchanged offset is rewritten only to keep it from expiring.
     pub(in super::super) fn copy_offsets(
         &mut self,
         groups: &mut Groups,
@@ -72,7 +81,8 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::CopyOffsets(appended.map(|()| outcome)));
     }
 
-    /// Plans that a group follows the source again, unless it is reading one of the topics here right now.
+    /// Plans to overwrite a group's offsets with copied offsets, so that the group follows the source again.
+    /// Writes nothing if the group is currently consuming any of the topics on this cluster.
     pub(in super::super) fn attach_offsets(
         &mut self,
         groups: &mut Groups,
@@ -88,7 +98,8 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::AttachOffsets(outcome));
     }
 
-    /// Tells what the groups have in these topics, and writes the copied offsets again that would expire.
+    /// Replies with each group's offsets and activity in the mirrored `topics`, and rewrites copied offsets
+    /// that would otherwise expire.
     pub(in super::super) fn tell_mirrored_offsets(
         &mut self,
         groups: &Groups,
@@ -128,10 +139,11 @@ impl GroupPlanner<'_> {
         held
     }
 
-    /// One batch of them at most. The mirror's next round gets the rest.
+    /// Returns records that rewrite copied offsets before they expire. The records fill at most one batch; the
+    /// mirror's next round renews the rest.
     ///
-    /// Offsets that a member relies on become the group's own. It may never commit in a quiet topic, and they have to outlive
-    /// those at the source.
+    /// A copied offset that a local member relies on is adopted as the group's own. The member may never commit
+    /// in an idle topic, and the offset must outlive the offset at the source.
     fn renewals(&self, groups: &Groups, topics: &SortedMap<String, TopicId>) -> Vec<Record> {
         let (mut renewals, mut bytes) = (Vec::new(), 0);
         for (group_id, offsets) in &self.durable.offsets {
@@ -144,7 +156,8 @@ impl GroupPlanner<'_> {
                 };
                 let leader_epoch = if is_adopted { -1 } else { COPIED_EPOCH };
                 for (index, old) in partitions {
-                    // A later record would win over the offset that a transaction is about to commit.
+                    // Skip partitions with a pending offset: a later record would override the offset that the
+                    // transaction is about to commit.
                     let is_due = old.leader_epoch == COPIED_EPOCH && (is_adopted || !self.is_young(old));
                     if !is_due || self.durable.pending.holds(group_id, topic, *index) {
                         continue;
@@ -163,6 +176,7 @@ impl GroupPlanner<'_> {
         renewals
     }
 
+    /// Whether less than half of the offset retention period has passed since `offset` was written.
     fn is_young(&self, offset: &OffsetCommitValue) -> bool {
         let renew_after_ms = i64::try_from(self.config.offsets_retention.as_millis() / 2).unwrap_or(i64::MAX);
         self.now.wall.ms_since(Timestamp(offset.commit_timestamp)) < renew_after_ms
@@ -188,7 +202,7 @@ impl GroupPlanner<'_> {
         Ok(())
     }
 
-    /// Whether a member or an open transaction may be about to commit in this topic.
+    /// Whether a member or an open transaction of the group may be about to commit an offset for `topic`.
     fn is_reading(&self, groups: &Groups, group_id: &str, topic: &str) -> bool {
         let has_reader = match groups.any(group_id) {
             None => false,
@@ -201,8 +215,10 @@ impl GroupPlanner<'_> {
         has_reader || self.durable.pending.of_group(group_id).any(|(pending, _)| pending == topic)
     }
 
+    /// Whether the group is consuming `topic` on this cluster, or has committed its own offsets for the topic
+    /// here.
     fn works_here(&self, groups: &Groups, group_id: &str, topic: &str) -> bool {
-        // Flink and others commit without ever joining.
+        // Some clients, such as Flink, commit without ever joining the group.
         let offsets = self.durable.offsets.get(group_id).and_then(|topics| topics.get(topic));
         let has_committed =
             offsets.into_iter().flatten().any(|(_, offset)| offset.leader_epoch != COPIED_EPOCH);
@@ -226,7 +242,8 @@ impl GroupPlanner<'_> {
                 let new = OffsetCommitValue {
                     offset: partition.committed_offset,
                     leader_epoch: COPIED_EPOCH,
-                    // The source has taken it, so offset.metadata.max.bytes of this cluster has no say.
+                    // The source accepted this metadata, so this cluster's `offset.metadata.max.bytes` does not
+                    // apply.
                     metadata: partition.committed_metadata.clone().unwrap_or_default(),
                     commit_timestamp: self.now.wall.0,
                     expire_timestamp: Timestamp::NONE.0,

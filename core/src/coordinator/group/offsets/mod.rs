@@ -1,8 +1,8 @@
-//! Committed offsets: who may write them, and how they are read.
+//! Committed offsets of consumer groups: validates and plans OffsetCommit, TxnOffsetCommit and OffsetFetch.
 //!
-//! A request names a topic by its name or by its id. The node looks up the other one before the request gets here, and
-//! refuses topics that it does not know. An offset belongs to the topic for which it was committed, not to a later
-//! topic of the same name.
+//! A request identifies a topic by name or by id. The node resolves the missing identifier and rejects unknown
+//! topics before the request reaches the coordinator. An offset belongs to the topic for which it was
+//! committed, not to a later topic with the same name.
 
 pub(super) mod copied;
 pub(super) mod pending;
@@ -25,11 +25,13 @@ use crate::guard;
 use crate::ids::{PartitionIndex, Token};
 use crate::time::Timestamp;
 
-/// From this version a commit to a group that is not there says so; before, it is a wrong generation.
+/// The first OffsetCommit version that reports a missing group as `GroupIdNotFound`. Older versions get
+/// `IllegalGeneration`.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
-/// The same for TxnOffsetCommit.
+/// The first TxnOffsetCommit version that reports a missing group as `GroupIdNotFound`. Older versions get
+/// `IllegalGeneration`.
 const TXN_GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
-/// "No offset" in an answer.
+/// The offset in an OffsetFetch response for a partition without a committed offset.
 const NO_OFFSET: i64 = -1;
 
 impl GroupPlanner<'_> {
@@ -52,7 +54,7 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Plans a TxnOffsetCommit: the offsets count once the producer's marker says so.
+    /// Plans a TxnOffsetCommit. The offsets stay pending until the producer's commit marker is written.
     pub(super) fn hold_offsets(
         &mut self,
         groups: &mut Groups,
@@ -104,7 +106,7 @@ impl GroupPlanner<'_> {
         let generation = request.generation_id_or_member_epoch;
         let Some(group) = groups.get::<ClassicGroup>(&request.group_id) else {
             return match generation {
-                // not a member of anything: a group that only keeps offsets comes into being
+                // The caller is not a group member. The commit creates a group that only stores offsets.
                 ..0 => Ok(()),
                 _ if api_version >= GROUP_ID_NOT_FOUND_VERSION => Err(ErrorCode::GroupIdNotFound),
                 _ => Err(ErrorCode::IllegalGeneration),
@@ -115,13 +117,13 @@ impl GroupPlanner<'_> {
         }
         let instance_id = request.group_instance_id.as_deref();
         if generation < 0 && request.member_id.is_empty() && instance_id.is_none() {
-            // neither a member nor an administrator of an empty group
+            // The caller is not a member, and non-members may only commit to an empty group.
             return Err(ErrorCode::UnknownMemberId);
         }
         group.check_member(&request.member_id, instance_id)?;
         group.check_generation(generation)?;
         match group.state {
-            // its assignment is not known yet; the member learns of it by its next request
+            // The new assignment is not known yet. The member learns it with its next request.
             ClassicGroupState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
             _ => {
                 self.arm_session(group, &request.member_id);
@@ -192,7 +194,8 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::OffsetFetch(answer));
     }
 
-    /// Plans an OffsetFetch that withholds each offset which an open transaction may still replace.
+    /// Plans an OffsetFetch that requires stable offsets. A partition whose offset an open transaction may
+    /// still replace gets `UnstableOffsetCommit`.
     pub(super) fn fetch_stable_offsets(
         &mut self,
         groups: &Groups,
@@ -243,7 +246,8 @@ impl GroupPlanner<'_> {
         OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions }
     }
 
-    /// Every committed offset, each topic id with its own entry: a name may have offsets of two topics.
+    /// Returns all committed offsets of a group, with one entry per topic id. If a topic was recreated, one
+    /// name can have offsets under two ids.
     fn fetch_all(&self, group_id: &str) -> Vec<OffsetFetchResponseTopics> {
         let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
         for (name, partitions) in self.durable.offsets.get(group_id).into_iter().flatten() {
@@ -264,7 +268,8 @@ impl GroupPlanner<'_> {
     }
 }
 
-/// A producer that names a member must name one of the present generation (KIP-447). Older ones name none.
+/// Validates the group membership in a TxnOffsetCommit. A producer that names a member must name a member of
+/// the current generation (KIP-447). Older producers name no member.
 fn check_transactional(
     groups: &Groups,
     api_version: i16,
@@ -297,7 +302,8 @@ fn check_transactional(
     }
 }
 
-/// Whether an offset was committed for this topic, as far as both ids are known.
+/// Whether `offset` was committed for the topic with id `topic_id`. Also `true` if either topic id is unknown
+/// (zero).
 fn is_of_topic(offset: &OffsetCommitValue, topic_id: Uuid) -> bool {
     let unknown = offset.topic_id == Uuid::ZERO || topic_id == Uuid::ZERO;
     guard!(OffsetTopicId, unknown || offset.topic_id == topic_id)
@@ -316,7 +322,7 @@ fn fetched(partition: PartitionIndex, offset: Option<&OffsetCommitValue>) -> Off
     }
 }
 
-/// An answer with one error for every partition.
+/// Builds an OffsetCommit response that reports `error_code` for every partition of the request.
 pub(super) fn commit_refusal(request: &OffsetCommitRequest, error_code: ErrorCode) -> OffsetCommitResponse {
     let partition = |partition: &OffsetCommitRequestPartition| OffsetCommitResponsePartition {
         partition_index: partition.partition_index,

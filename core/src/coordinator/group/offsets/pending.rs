@@ -1,6 +1,7 @@
-//! Offsets that open transactions hold (KIP-447).
+//! Offsets that open transactions have written but not yet committed (KIP-447).
 //!
-//! Of two commits for one partition the later one in the log wins, whenever their transactions end. Compaction decides so, too.
+//! Of two offset commits for one partition, the later record in the log wins, regardless of the order in which
+//! their transactions end. This matches what compaction retains.
 
 use highwater_protocol::messages::OffsetCommitValue;
 
@@ -8,13 +9,13 @@ use crate::batch::Marker;
 use crate::ids::{PartitionIndex, ProducerId};
 use crate::sorted::{SortedMap, SortedSet};
 
-/// A group, a topic and a partition.
+/// The key of a committed offset: group id, topic name and partition.
 pub(crate) type OffsetKey = (String, String, PartitionIndex);
 
-/// The offsets that would count if their transactions were committed.
+/// Offsets written by open transactions. Each takes effect only if its transaction commits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingOffsets {
-    /// In the order of the log; never empty.
+    /// The pending offsets for each key, with their producers, in log order. No list is empty.
     by_key: SortedMap<OffsetKey, Vec<(ProducerId, OffsetCommitValue)>>,
     by_producer: SortedMap<ProducerId, SortedSet<OffsetKey>>,
 }
@@ -27,12 +28,14 @@ impl PendingOffsets {
         self.by_producer.entry(producer).or_default().insert(key);
     }
 
-    /// A commit or a deletion outside of any transaction has overtaken what is pending.
+    /// Discards the pending offsets for `key`, because a later non-transactional commit or deletion supersedes
+    /// them.
     pub(crate) fn overtake(&mut self, key: &OffsetKey) {
         self.by_key.remove(key);
     }
 
-    /// Ends a producer's transaction. Returns the offsets that count from now on.
+    /// Ends a producer's transaction. Returns the offsets that take effect, which are none if `marker` is an
+    /// abort.
     pub(crate) fn end(
         &mut self,
         producer: ProducerId,
@@ -54,17 +57,17 @@ impl PendingOffsets {
         committed
     }
 
-    /// Whether no transaction holds an offset.
+    /// Whether no transaction has a pending offset.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }
 
-    /// Whether a transaction holds an offset of this group and partition.
+    /// Whether an open transaction has a pending offset for this group and partition.
     pub fn holds(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
         !self.is_empty() && self.by_key.contains_key(&(group_id.to_owned(), topic.to_owned(), partition))
     }
 
-    /// The topics and partitions of which transactions hold offsets for a group.
+    /// Returns the topics and partitions in which a group has pending transactional offsets.
     pub(crate) fn of_group<'a>(
         &'a self,
         group_id: &'a str,
@@ -75,7 +78,7 @@ impl PendingOffsets {
         })
     }
 
-    /// The newest offset of each key.
+    /// Returns the latest pending offset for each group and partition.
     pub(crate) fn newest(&self) -> impl Iterator<Item = (&OffsetKey, &OffsetCommitValue)> {
         self.by_key.iter().filter_map(|(key, offsets)| Some((key, &offsets.last()?.1)))
     }

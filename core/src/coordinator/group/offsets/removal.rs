@@ -1,4 +1,5 @@
-//! The removal of committed offsets: on request, by age, with their topic, or with their group.
+//! Removal of committed offsets: by an OffsetDelete request, by expiration, or when their topic or group is
+//! deleted.
 
 use highwater_protocol::messages::{
     OffsetCommitValue, OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse,
@@ -14,13 +15,13 @@ use crate::share::REDRIVES_GROUP;
 use crate::time::Timestamp;
 use crate::{guard, planted};
 
-/// From when an offset's age counts.
+/// The time from which the retention period of a committed offset is measured.
 #[derive(Clone, Copy)]
 enum AgeFrom {
     Commit,
-    /// The time the group became empty; the commit's if that is not known.
+    /// Retention starts when the group became empty, or at the commit time if that is unknown.
     Emptied(Timestamp),
-    /// The commit, or this time if it is later.
+    /// Retention starts at the commit time or at the given time, whichever is later.
     AtLeast(Timestamp),
 }
 
@@ -67,8 +68,8 @@ impl GroupPlanner<'_> {
         OffsetDeleteResponseTopic { name: topic.name.clone(), partitions }
     }
 
-    /// Plans the removal of the offsets of topics that were deleted (OF-06). Those of a topic that was created
-    /// again under the same name stay.
+    /// Plans the removal of offsets that belong to deleted topics (OF-06). Offsets of a topic that was
+    /// recreated under the same name are retained.
     pub(in super::super) fn delete_offsets_of_topics(&mut self, token: Token, topics: &[DeletedTopic]) {
         let topics = planted!(OffsetTopicId, &[][..], topics);
         for ((group_id, name, partition), offset) in self.durable.pending.newest() {
@@ -79,7 +80,7 @@ impl GroupPlanner<'_> {
         for (group_id, offsets) in &self.durable.offsets {
             for topic in topics {
                 for (partition, offset) in offsets.get(&topic.name).into_iter().flatten() {
-                    // A tombstone would take a pending offset of the topic's successor with it.
+                    // A tombstone would also delete a pending offset of the recreated topic.
                     if (offset.topic_id == Uuid::ZERO || offset.topic_id == topic.topic_id)
                         && !self.durable.pending.holds(group_id, &topic.name, *partition)
                     {
@@ -91,7 +92,7 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::TopicsDeleted(()));
     }
 
-    /// Takes all offsets of a group that is being deleted.
+    /// Appends tombstones for all committed and pending offsets of a group that is being deleted.
     pub(in super::super) fn delete_all_offsets(&mut self, group_id: &str) {
         for (topic, partition) in self.durable.pending.of_group(group_id) {
             self.plan.append(records::offset_tombstone(group_id, topic, partition));
@@ -103,7 +104,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Expires offsets that are too old, and groups that have nothing left. Runs again after the interval.
+    /// Removes expired offsets, and unused groups that have no offsets left. Re-arms the timer for the next
+    /// check.
     pub(in super::super) fn expire_offsets(&mut self, groups: &mut Groups) {
         self.arm_expiry();
         let mut emptied = Vec::new();
@@ -136,7 +138,8 @@ impl GroupPlanner<'_> {
         self.plan.arm(GroupTimer::OffsetExpiry, at);
     }
 
-    /// Whether nothing of the group's offsets is left.
+    /// Appends tombstones for the group's expired offsets. Returns `true` if the group has no committed or
+    /// pending offsets left.
     fn expire_group_offsets(&mut self, group_id: &str, group: &Group, age_from: Option<AgeFrom>) -> bool {
         let is_idle = self.durable.pending.of_group(group_id).next().is_none();
         let Some(topics) = self.durable.offsets.get(group_id) else { return is_idle };
@@ -166,7 +169,8 @@ impl GroupPlanner<'_> {
             return now.0 >= offset.expire_timestamp;
         }
         let from = match age_from {
-            // A mirror writes its copies again, also for a group that once had members here.
+            // A mirror renews copied offsets even for a group that once had local members, so a later write
+            // restarts the retention period.
             AgeFrom::Emptied(at) if offset.leader_epoch == COPIED_EPOCH => {
                 at.max(Timestamp(offset.commit_timestamp))
             }
@@ -181,15 +185,16 @@ impl GroupPlanner<'_> {
 
 fn deletable<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a Group, ErrorCode> {
     let group = groups.any(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
-    // only of consumers is it known which topics they still read
+    // The coordinator knows the subscribed topics only for groups that use the consumer protocol.
     if matches!(group, Group::Classic(group) if !group.is_empty() && !group.uses_consumer_protocol()) {
         return Err(ErrorCode::NonEmptyGroup);
     }
     Ok(group)
 }
 
-/// When a group's offsets begin to age; `None` while nobody can say which are in use (KIP-211). A group that
-/// rebalances has no subscription for the moment, and must not lose its offsets for that (OF-05).
+/// Returns when the retention period of a classic group's offsets starts (KIP-211), or `None` if the offsets
+/// must not expire because the coordinator cannot tell which are in use. A rebalancing group temporarily has no
+/// subscription, and must not lose its offsets because of that (OF-05).
 fn age_from(group: &ClassicGroup) -> Option<AgeFrom> {
     if group.protocol_type.is_none() {
         return Some(AgeFrom::Commit);

@@ -1,17 +1,18 @@
-//! Who reads which partitions.
+//! The assignor of share groups, which distributes partitions among the subscribed members.
 
 use super::ShareGroup;
 use crate::ids::TopicId;
 use crate::sorted::SortedMap;
 
 impl ShareGroup {
-    /// Gives every partition of every topic to two members who subscribed to it, if there are two, and every subscriber at
-    /// least one partition of each topic. So the records of a partition do not wait until a dead member's time is over.
+    /// Recomputes the assignments of all members. Every partition goes to at least two subscribers if there are
+    /// two, and every subscriber gets at least one partition of each topic. A partition's records therefore do
+    /// not have to wait until a dead member's session expires.
     pub(super) fn assign(&mut self) {
         for member in self.members.values_mut() {
             member.assigned.clear();
         }
-        // Topics with few partitions do not all begin with the same member.
+        // Rotate the first member, so that topics with few partitions do not all start with the same member.
         let mut first = 0;
         for (name, (topic, partitions)) in &self.topics.known {
             let is_subscribed = |names: &[String]| names.contains(name);
@@ -27,13 +28,13 @@ impl ShareGroup {
                 continue;
             }
             let mut give = |partition: usize, reader: usize| {
-                let partition = i32::try_from(partition).expect("there are no more than 32 bits tell");
+                let partition = i32::try_from(partition).expect("a partition index fits in an i32");
                 readers[(first + reader) % count].entry(*topic).or_default().push(partition);
             };
             for turn in 0..count.max(partitions) {
                 give(turn % partitions, turn);
             }
-            // Of the partitions behind these each has a second reader already.
+            // The partitions before this range already have a second reader.
             let alone = count.saturating_sub(partitions).min(partitions)..partitions;
             for partition in alone.filter(|_| count > 1) {
                 give(partition, partition + 1);
@@ -118,7 +119,7 @@ mod tests {
                     assert!(readers.len() < 2 || both.nth(1).is_some(), "{name}-{partition} has one reader");
                 }
                 let counts = readers.iter().map(|member| member.assigned[topic].len());
-                assert!(counts.clone().max().unwrap_or(0) <= counts.min().unwrap_or(0) + 2, "evenly");
+                assert!(counts.clone().max().unwrap_or(0) <= counts.min().unwrap_or(0) + 2, "the assignment is unbalanced");
                 let has_twice =
                     |m: &&ShareMember| m.assigned[topic].windows(2).any(|pair| pair[0] == pair[1]);
                 assert!(!readers.iter().any(has_twice));

@@ -1,10 +1,11 @@
-//! What a share group keeps over a fail-over.
+//! Checks that a share group's state survives a coordinator failover.
 
 use super::super::audit::same;
 use super::{ShareGroup, ShareMember, Topics};
 
 impl ShareGroup {
-    /// Topics, assignments and the epochs of members come back with the next heartbeats.
+    /// Compares this group with the same group reloaded from the log, and describes the first difference.
+    /// Ignores topics, assignments and member epochs, which the next heartbeats restore.
     pub(in super::super) fn compare(&self, reloaded: &Self) -> Result<(), String> {
         let Self { epoch, members, history: _, topics: Topics { hash, known: _, of: _ } } = self;
         same("epoch", epoch, &reloaded.epoch)?;

@@ -1,4 +1,4 @@
-//! Share groups as operators see them.
+//! Administration of share groups: describing, listing, creating and deleting them.
 
 use highwater_protocol::messages::{
     ListedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupDescribeResponseAssignment,
@@ -13,9 +13,9 @@ use super::super::{GroupEvent, GroupPlanner, GroupReply, Groups};
 use super::{SHARE, ShareGroup, ShareMember};
 use crate::ids::Token;
 
-/// The epoch of a group that begins without members.
+/// The initial epoch of a share group that is created without members.
 const FIRST_EPOCH: i32 = 1;
-/// How partitions are spread: there is one way.
+/// The assignor name that ShareGroupDescribe reports. There is only one assignor.
 const ASSIGNOR: &str = "simple";
 
 impl GroupPlanner<'_> {
@@ -39,7 +39,7 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::ShareGroupDescribe(answer));
     }
 
-    /// Plans the answer to how many members a share group has.
+    /// Plans a reply with the number of members of a share group, or `GroupIdNotFound`.
     pub(in super::super) fn count_share_members(&mut self, groups: &Groups, token: Token, group_id: &str) {
         let members = groups
             .get::<ShareGroup>(group_id)
@@ -48,7 +48,8 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::ShareMembers(members));
     }
 
-    /// Plans a share group without members, unless there is one of that name. The answer is how many members it has.
+    /// Plans the creation of an empty share group, unless the group already exists. Replies with the group's
+    /// member count.
     pub(in super::super) fn create_share_group(&mut self, groups: &mut Groups, token: Token, group_id: &str) {
         if group_id.trim().is_empty() || group_id.len() > STRING_BYTES_MAX {
             return self.plan.reply_now(token, GroupReply::ShareCreate(Err(ErrorCode::InvalidGroupId)));
@@ -63,7 +64,7 @@ impl GroupPlanner<'_> {
         self.plan.reply_committed(token, GroupReply::ShareCreate(members));
     }
 
-    /// Plans the end of a share group.
+    /// Plans the deletion of a share group. Fails with `NonEmptyGroup` if the group has members.
     pub(in super::super) fn delete_share_group(
         &mut self,
         group: &ShareGroup,
@@ -78,7 +79,7 @@ impl GroupPlanner<'_> {
 }
 
 impl ShareGroup {
-    /// The group in a list, if it passes both filters.
+    /// Returns the group's ListGroups entry, or `None` if the filter rejects the group's state or type.
     pub(in super::super) fn listed(
         &self,
         group_id: &str,
@@ -124,7 +125,7 @@ impl ShareGroup {
     }
 }
 
-/// A share group that cannot be described.
+/// Builds the ShareGroupDescribe entry that reports `error_code` for a group.
 pub(in super::super) fn refused(
     group_id: String,
     error_code: ErrorCode,

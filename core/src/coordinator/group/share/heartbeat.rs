@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat: how a member comes, stays, and goes.
+//! Handles ShareGroupHeartbeat, with which members join a share group, renew their sessions and leave.
 
 use highwater_protocol::messages::{
     Assignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicPartitions,
@@ -12,9 +12,9 @@ use crate::guard;
 use crate::ids::{Token, TopicId};
 use crate::sorted::SortedMap;
 
-/// The epoch with which a member joins.
+/// The member epoch in a heartbeat that joins the group.
 const JOINS: i32 = 0;
-/// The epoch with which it leaves.
+/// The member epoch in a heartbeat that leaves the group.
 const LEAVES: i32 = -1;
 
 type ApiError = (ErrorCode, String);
@@ -77,7 +77,7 @@ impl GroupPlanner<'_> {
                 (false, true) => "reads other topics",
                 (false, false) => "is the first to hear of changed topics",
             };
-            // Whoever was known before the log was read last has no partitions yet.
+            // Members that were loaded from the log have no assignment yet.
             let is_loaded = group.topics.of.is_none() && !is_new;
             let are_others = group.see_topics(&context.image);
             if is_other || are_others {
@@ -88,8 +88,9 @@ impl GroupPlanner<'_> {
         }
         self.arm_share_session(&group_id, &member_id, context);
         let epoch = group.epoch;
-        let member = group.members.get_mut(&member_id).expect("it was there, or was added");
-        // The last answer may be lost: a member has its partitions only if it names the epoch that came with them.
+        let member = group.members.get_mut(&member_id).expect("the member existed or was just added");
+        // The last response may have been lost. A member is known to have its assignment only once it sends the
+        // matching epoch.
         let is_news = member_epoch != epoch;
         if member.told.is_none_or(|(told, _)| told != epoch) {
             let before = member.told.map_or(epoch, |(told, _)| told);
@@ -104,7 +105,8 @@ impl GroupPlanner<'_> {
         })
     }
 
-    /// Takes what the request says of the member. Whether that is something else than was known.
+    /// Creates or updates the member from the request, and persists any change. Returns `true` if the member is
+    /// new or its subscription changed.
     fn update_share_member(
         &mut self,
         group: &mut ShareGroup,
@@ -173,7 +175,7 @@ impl GroupPlanner<'_> {
         })
     }
 
-    /// A member was not heard of for as long as its group allows.
+    /// Removes a share group member whose session timed out.
     pub(in super::super) fn share_session_expired(
         &mut self,
         group: &mut ShareGroup,
@@ -197,7 +199,8 @@ impl GroupPlanner<'_> {
         self.begin_share_epoch(group_id, group, member_id, cause);
     }
 
-    /// Members of a log that was just read have all their time again.
+    /// Arms the session timer of every member with the maximum session timeout, after the group was loaded from
+    /// the log.
     pub(in super::super) fn resume_share_group(&mut self, group_id: &str, group: &ShareGroup) {
         for member_id in group.members.keys() {
             let (group_id, member_id) = (group_id.to_owned(), member_id.clone());
@@ -213,7 +216,9 @@ impl GroupPlanner<'_> {
 }
 
 impl ShareGroup {
-    /// A member names the epoch that it was told last, or the one before if it has not got the last answer.
+    /// Checks that the heartbeat carries the last epoch sent to the member, or the previous epoch if the last
+    /// response was lost. If this coordinator has not sent an epoch yet, accepts any epoch up to the group
+    /// epoch.
     fn check_epoch(&self, request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
         let is_known = match self.members.get(&request.member_id).and_then(|member| member.told) {
             Some((told, before)) => [told, before].contains(&request.member_epoch),
@@ -257,7 +262,7 @@ fn unknown(request: &ShareGroupHeartbeatRequest) -> ApiError {
     (ErrorCode::UnknownMemberId, why)
 }
 
-/// The answer to a heartbeat that changes nothing.
+/// Builds the error reply to a rejected ShareGroupHeartbeat.
 pub(in super::super) fn refusal(error_code: ErrorCode, error_message: Option<String>) -> GroupReply {
     GroupReply::ShareHeartbeat(ShareGroupHeartbeatResponse {
         error_code,
@@ -274,10 +279,10 @@ fn assignment(assigned: &SortedMap<TopicId, Vec<i32>>) -> Assignment {
     Assignment { topic_partitions: assigned.iter().map(of).collect() }
 }
 
-/// A client's name for itself, no longer than a record needs it.
+/// Truncates a client id or host to `CLIENT_NAME_CHARS_MAX` characters for the member's record.
 fn cut(text: &str) -> String {
     text.chars().take(CLIENT_NAME_CHARS_MAX).collect()
 }
 
-/// Enough of a client's name to know it again.
+/// The maximum length of a persisted client id or host, in characters. This is enough to recognise the client.
 const CLIENT_NAME_CHARS_MAX: usize = 1000;

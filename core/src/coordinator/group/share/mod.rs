@@ -1,12 +1,13 @@
-//! Share groups (KIP-932): members that divide the records of partitions among themselves.
+//! Membership of share groups (KIP-932), whose members divide the records of partitions among themselves.
 //!
-//! The group decides only who reads which partitions; who gets which records is the business of the
-//! [partition's leader](crate::share). A member says hello again and again (`heartbeat`), and hears which partitions are
-//! its own. Several members may read one partition, so nobody waits for another to let go, and there is no rebalance: a
-//! change of members or topics raises the group's epoch, and each member learns its new partitions with its next
+//! The group coordinator only assigns partitions to members; the [partition's leader](crate::share) hands out
+//! the records. A member sends periodic heartbeats (`heartbeat`) and receives its assignment in the responses.
+//! Several members may read one partition, so partitions need no revocation and there is no rebalance. A change
+//! of members or topics increments the group epoch, and each member receives its new assignment with its next
 //! heartbeat.
 //!
-//! Logged are the members and the group's epoch. Which epoch a member was last told, a new leader hears from the member.
+//! A group is `Empty` without members and `Stable` with members. The log persists the members and the group
+//! epoch. A new coordinator learns each member's epoch from that member's next heartbeat.
 
 mod assignment;
 mod audit;
@@ -27,39 +28,40 @@ use crate::sorted::{SortedMap, SortedSet};
 pub(super) use describe::refused;
 pub(super) use heartbeat::refusal;
 
-/// The state of a group without members.
+/// The state name that clients see for a share group without members.
 const EMPTY: &str = "Empty";
-/// The state of a group with members.
+/// The state name that clients see for a share group with members.
 const STABLE: &str = "Stable";
-/// Kafka's name of this kind of group.
+/// Kafka's group type and protocol type for share groups.
 const SHARE: &str = "share";
 
-/// Who sent a heartbeat, what its group may do, and which topics there are.
+/// The context of a ShareGroupHeartbeat: the client's identity, the group's settings and the current metadata.
 #[derive(Clone, Debug)]
 pub struct ShareContext {
-    /// From the request header; empty if the client has none.
+    /// The client id from the request header; empty if the client sent none.
     pub client_id: String,
-    /// Where the client connected from, as `/address`.
+    /// The client's address, formatted as `/address`.
     pub client_host: String,
-    /// `share.heartbeat.interval.ms`
+    /// The heartbeat interval that members must use (`share.heartbeat.interval.ms`).
     pub heartbeat_interval_ms: i32,
-    /// `share.session.timeout.ms`
+    /// How long a member may go without a heartbeat before it is removed (`share.session.timeout.ms`).
     pub session_timeout: Duration,
-    /// `group.share.max.size`
+    /// The maximum number of members in the group (`group.share.max.size`).
     pub members_max: usize,
-    /// The topics that members can read.
+    /// The metadata image in which subscribed topics are looked up.
     pub image: Arc<MetadataImage>,
 }
 
-/// What the log has of a share group. Compaction may leave members before their group.
+/// The persisted state of a share group. After compaction, member records may be replayed before the group's
+/// record.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupDurable {
-    /// Its epoch; `None` if there is no such group.
+    /// The group epoch and the hash of the subscribed topics; `None` if no group record has been replayed.
     pub metadata: Option<ShareGroupMetadataValue>,
     pub members: SortedMap<String, ShareGroupMemberMetadataValue>,
 }
 
-/// A share group as it is now.
+/// The in-memory state of a share group, including the assignments, which are not persisted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShareGroup {
     epoch: i32,
@@ -71,26 +73,27 @@ pub(crate) struct ShareGroup {
 /// A member of a share group.
 #[derive(Clone, Debug)]
 struct ShareMember {
-    /// As it is logged.
+    /// The member's metadata as persisted in the log.
     logged: ShareGroupMemberMetadataValue,
-    /// The epoch that it was told last, and the one before, with which it comes again if the answer was lost. A new
-    /// leader does not know them.
+    /// The last epoch sent to the member, and the previous epoch, which the member repeats if the last response
+    /// was lost. `None` until the member's first heartbeat to this coordinator.
     told: Option<(i32, i32)>,
-    /// The partitions that it shall read.
+    /// The partitions assigned to the member, by topic.
     assigned: SortedMap<TopicId, Vec<i32>>,
 }
 
-/// The topics that members have subscribed to and that exist, with their numbers of partitions.
+/// The existing topics to which a share group's members subscribe, with their partition counts.
 #[derive(Clone, Debug, Default)]
 struct Topics {
+    /// The id and partition count of each topic, by topic name.
     known: SortedMap<String, (TopicId, i32)>,
-    /// The metadata from which that is known.
+    /// The offset of the metadata image in which the topics were looked up; `None` before the first lookup.
     of: Option<Offset>,
     hash: i64,
 }
 
 impl ShareGroup {
-    /// A group from the log.
+    /// Rebuilds a share group from its persisted state, without assignments.
     pub(super) fn from_durable(durable: &ShareGroupDurable) -> Self {
         let metadata = durable.metadata.clone().unwrap_or_default();
         let member = |logged: &ShareGroupMemberMetadataValue| ShareMember {
@@ -115,7 +118,8 @@ impl ShareGroup {
         ShareGroupMetadataValue { epoch: self.epoch, metadata_hash: self.topics.hash }
     }
 
-    /// Looks up the topics that members have subscribed to. Whether they are others than before, or have more partitions.
+    /// Looks up the subscribed topics in `image`. Returns `true` if the topics or their partition counts have
+    /// changed.
     fn see_topics(&mut self, image: &MetadataImage) -> bool {
         let names: SortedSet<&String> =
             self.members.values().flat_map(|member| &member.logged.subscribed_topic_names).collect();
@@ -131,17 +135,18 @@ impl ShareGroup {
         is_other
     }
 
-    /// Panics if the group contradicts what is logged of it.
+    /// Panics if the in-memory group differs from its persisted state.
     pub(super) fn assert_logged(&self, logged: Option<&ShareGroupDurable>) {
-        let logged = logged.expect("a share group is logged");
+        let logged = logged.expect("every share group has persisted state");
         assert_eq!(logged.metadata.as_ref().map(|metadata| metadata.epoch), Some(self.epoch));
         assert!(self.members.iter().map(|(id, member)| (id, &member.logged)).eq(&logged.members));
         let told = self.members.values().filter_map(|member| member.told);
-        assert!(told.into_iter().all(|(epoch, _)| epoch <= self.epoch), "no member is ahead of its group");
+        assert!(told.into_iter().all(|(epoch, _)| epoch <= self.epoch), "a member epoch exceeds the group epoch");
     }
 }
 
-/// Tells topics apart from those that were there when an epoch began.
+/// Hashes the topic ids and partition counts, to detect changes since the current group epoch started. Returns
+/// 0 only if there are no topics.
 fn hash(topics: &SortedMap<String, (TopicId, i32)>) -> i64 {
     let mut bytes = Vec::new();
     for (id, partitions) in topics.values() {
