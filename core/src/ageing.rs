@@ -1,53 +1,58 @@
-//! The time by which a node judges how old things are, when its wall clock may be wrong.
+//! Detects jumps of the wall clock, and provides the time from which a node computes the age of data.
 //!
-//! Records, producers and offsets are deleted for their age, and nobody can undo that. So a node also counts the time on its
-//! monotonic clock. If the wall clock jumps away from that count, ages go by the earlier of the two. Things that were about to
-//! expire still do, and nothing expires because of the jump. A wall clock that keeps to its new time for long enough is believed.
+//! Records, producers and offsets are deleted by age, and a deletion cannot be undone. A node therefore also
+//! tracks the expected wall time with its monotonic clock. If the wall clock jumps away from the expected time,
+//! ages are computed from the earlier of the two. Data that was about to expire still expires, and nothing
+//! expires because of the jump. If the wall clock stays at its new time for long enough, the node accepts that
+//! time.
 
 use crate::guard;
 use crate::time::millis;
 use crate::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
-/// A smaller step of the wall clock is no jump.
+/// The largest difference between the wall clock and its expected time that does not count as a jump.
 const STEP_MS_MAX: i64 = 60_000;
 
-/// A wall clock that has left the counted time.
+/// A detected jump of the wall clock away from the time that the monotonic clock predicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Jump {
-    /// How far the wall clock is ahead; negative if it is behind.
+    /// The milliseconds by which the wall clock is ahead of the expected time; negative if it jumped backwards.
     pub ahead_ms: i64,
-    /// When the node first saw it there.
+    /// The monotonic time at which the node first detected this jump.
     pub seen_at: Instant,
 }
 
-/// What an operator should hear about the wall clock.
+/// A change in the state of the wall clock, which the node logs for the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockNews {
-    /// It has jumped.
+    /// The wall clock has jumped away from the expected time.
     Jumped(Jump),
-    /// It shows the counted time again.
+    /// The wall clock has returned to the expected time after a jump.
     Returned,
-    /// It has kept to its new time, and ages follow it from now on.
+    /// The wall clock has stayed at its new time for long enough, so ages are computed from it from now on.
     Believed(Jump),
 }
 
-/// Compares a node's wall clock with its monotonic clock; see the [module](self).
+/// Detects jumps of a node's wall clock by comparing it with the monotonic clock; see the [module](self).
 #[derive(Clone, Copy, Debug)]
 pub struct ClockWatch {
-    /// The last reading that was believed.
+    /// The last reading of both clocks at which the wall clock was trusted.
     believed: Now,
     jump: Option<Jump>,
 }
 
 impl ClockWatch {
-    /// A watch that believes this reading.
+    /// Creates a detector that trusts the clock reading `now`.
     pub const fn new(now: Now) -> Self {
         Self { believed: now, jump: None }
     }
 
-    /// Takes the time that the node's last process had counted to. A node cannot tell a long stop from a clock that is wrong since
-    /// the boot, so a gap of more than `gap_max` counts as a jump, which this returns.
+    /// Compares the wall clock at startup with `persisted_time`, the last expected wall time of the node's
+    /// previous process.
+    ///
+    /// A node cannot distinguish a long downtime from a clock that has been wrong since boot, so a gap of more
+    /// than `gap_max` counts as a jump, as does a clock that went backwards. Returns the jump, if there is one.
     pub fn recall(&mut self, now: Now, last: Timestamp, gap_max: Duration) -> Option<Jump> {
         let ahead_ms = self.counted(now.mono).ms_since(last);
         if (-STEP_MS_MAX..=millis(gap_max).max(STEP_MS_MAX)).contains(&ahead_ms) {
@@ -58,7 +63,7 @@ impl ClockWatch {
         self.jump
     }
 
-    /// What the wall clock would show if it had not jumped.
+    /// Returns the time that the wall clock would show at `at` if it had not jumped.
     pub fn counted(&self, at: Instant) -> Timestamp {
         Timestamp(self.believed.wall.0.saturating_add(millis(at.since(self.believed.mono))))
     }
@@ -67,17 +72,22 @@ impl ClockWatch {
         now.wall.ms_since(self.counted(now.mono))
     }
 
-    /// Whether the wall clock is believed. This needs no [`ClockWatch::look`] since the jump.
+    /// Whether the wall clock is close enough to the expected time to be trusted. Detects a jump even if
+    /// [`ClockJumpDetector::check`] has not run since.
     pub fn believes(&self, now: Now) -> bool {
         guard!(ClockJumpWaits, is_step(self.ahead_ms(now)))
     }
 
-    /// The time by which ages are judged. It is not for stamps: what is stamped with it would look too old later.
+    /// Returns the time from which ages are computed: the wall clock or, after a jump, the earlier of the wall
+    /// clock and the expected time.
+    ///
+    /// Do not use it for timestamps: data stamped with it would appear too old later.
     pub fn ageing_time(&self, now: Now) -> Timestamp {
         if self.believes(now) { now.wall } else { now.wall.min(self.counted(now.mono)) }
     }
 
-    /// Looks at the clocks. A jump is believed once the wall clock has kept to it for `wait`.
+    /// Compares the clocks, and returns an event if their state has changed. Accepts a jump once the wall clock
+    /// has stayed at its new time for `wait`.
     pub fn look(&mut self, now: Now, wait: Duration) -> Option<ClockNews> {
         let ahead_ms = self.ahead_ms(now);
         if is_step(ahead_ms) {

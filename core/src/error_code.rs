@@ -1,3 +1,3 @@
-//! Kafka's error codes, as machines answer them.
+//! Kafka's error codes, which the state machines return in their replies.
 
 pub use highwater_protocol::ErrorCode;

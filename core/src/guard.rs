@@ -1,14 +1,16 @@
-//! Named safety checks that the simulator can count and switch off, to prove that it would notice.
+//! Named safety checks that the simulator can count and switch off, to prove that its oracles detect a missing
+//! check.
 //!
-//! Every check that fences, orders or compares epochs reads `guard!(Name, condition)`. A normal build
-//! evaluates the condition and nothing else. Under `cfg(sim)` (set only by `.cargo/sim.toml`, never by a
-//! feature) the accepts and rejects of each guard are counted, and a guard that the run switched off says
-//! `true`. Switches and counters belong to the run, that is to its thread, not to the process.
+//! Every check that fences, orders or compares epochs is written as `guard!(Name, condition)`. A normal build
+//! only evaluates the condition. Under `cfg(sim)`, which is set only by `.cargo/sim.toml` and never by a
+//! feature, each guard counts how often it accepts and rejects, and a guard that the run has switched off
+//! evaluates to `true`. Switches and counters are thread-local, so they belong to one run and not to the
+//! process.
 //!
 //! An ordinary build has no switches:
 //!
 //! ```compile_fail,E0433
-//! highwater_core::guard::run::begin([]);
+//! highwater_core::guard::run::start([]);
 //! ```
 
 /// Evaluates a named safety check; see the [module](mod@crate::guard).
@@ -27,8 +29,10 @@ macro_rules! guard {
     }};
 }
 
-/// A bug that is not merely a removed condition: the right expression, or under `cfg(sim)` with the guard
-/// switched off, the historical wrong one.
+/// Plants a bug that the simulator can switch on, for bugs that are more than a missing condition.
+///
+/// Evaluates to `$right`. Under `cfg(sim)` with the named guard switched off, it evaluates to the historical
+/// bug, `$wrong`.
 #[macro_export]
 macro_rules! planted {
     ($name:ident, $wrong:expr, $right:expr) => {{
@@ -45,15 +49,16 @@ macro_rules! planted {
 
 macro_rules! guards {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// The name of every guard, one per safety check.
+        /// Identifies a safety check that the simulator can switch off. Each variant documents the rule that
+        /// its check enforces.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Guard { $($(#[$doc])* $name,)* }
 
         impl Guard {
-            /// Every guard, in the order declared.
+            /// All guards, in declaration order.
             pub const ALL: &'static [Guard] = &[$(Guard::$name,)*];
 
-            /// The guard's name as scenarios write it.
+            /// Returns the guard's name as it appears in scenario files.
             pub const fn name(self) -> &'static str {
                 match self { $(Guard::$name => stringify!($name),)* }
             }
@@ -63,450 +68,517 @@ macro_rules! guards {
 
 guards! {
     // -- replica and fetch
-    /// A client's fetch names the leader's own epoch, or none (KIP-320).
+    /// A leader serves a client's fetch only if the fetch carries the current leader epoch, or no epoch
+    /// (KIP-320).
     FetchLeaderEpoch,
-    /// A produced batch is of the producer's newest epoch (KIP-98).
+    /// A leader rejects a batch whose producer epoch is older than the newest known epoch of that producer
+    /// (KIP-98).
     ProducerEpochNotStale,
-    /// A produced batch has the sequence behind the last one, or 0 in a new epoch (KIP-98).
+    /// A produced batch must start at the producer's next sequence number, or at 0 in a new producer epoch
+    /// (KIP-98).
     ProducerSequenceIsNext,
-    /// A leader calls a sequence wrong only while nobody can have been elected in its place, who has what it lacks (O3).
+    /// A leader reports an out-of-order sequence, or a duplicate in a transaction, only while it holds its
+    /// lease. Without the lease, a new leader may have batches that this leader lacks (O3).
     SequenceLease,
-    /// An append bound to a leader epoch goes to the leader of that epoch only.
+    /// An append that specifies a leader epoch is accepted only by the leader of that epoch.
     AppendLeaderEpoch,
-    /// acks=all is taken only while enough replicas are in sync (`min.insync.replicas`).
+    /// A leader accepts a produce with acks=all only while at least `min.insync.replicas` replicas are in sync.
     AppendMinIsr,
-    /// A replica gets `min.insync.replicas` as it is set (O14).
+    /// A replica uses the configured value of `min.insync.replicas` (O14).
     MinIsrAsSet,
-    /// acks=all is answered only while enough replicas are in sync (KAFKA-1555).
+    /// A produce with acks=all succeeds only if enough replicas are still in sync when the leader responds
+    /// (KAFKA-1555).
     AckMinIsr,
-    /// The high watermark moves only while enough replicas are in sync (KIP-966).
+    /// The high watermark advances only while at least `min.insync.replicas` replicas are in sync (KIP-966).
     HighWatermarkMinIsr,
-    /// The high watermark counts as known once it has reached the leader epoch's start.
+    /// A new leader treats its high watermark as known only once it has reached the start offset of the
+    /// leader's epoch.
     HighWatermarkKnown,
-    /// A leadership, or an ISR, follows the one before in leader epoch and partition epoch.
+    /// A replica ignores a leader or ISR update that is stale by its leader epoch and partition epoch.
     LeadershipNotStale,
-    /// A follower's fetch counts only in the leader epoch it names.
+    /// A leader accepts a follower's fetch only if the fetch carries the current leader epoch.
     FollowerFetchEpoch,
-    /// A follower's fetch counts only from the newest life of that broker (KIP-903).
+    /// A leader ignores the progress in a follower's fetch that comes from an older incarnation of that broker
+    /// (KIP-903).
     FollowerBrokerEpoch,
-    /// A fetch belongs to the session epoch that comes next (KIP-227).
+    /// An incremental fetch must carry the next epoch of its fetch session (KIP-227).
     FetchSessionEpoch,
-    /// The log start never passes the high watermark (ST-11).
+    /// The log start offset never exceeds the high watermark (ST-11).
     LogStartBelowHighWatermark,
-    /// Under `highwater.acks.durable` the high watermark counts flushed records only.
+    /// With `highwater.acks.durable`, the high watermark covers only flushed records.
     HighWatermarkFlushed,
-    /// The high watermark waits for every replica that may be in the ISR, committed or proposed (PR-05, KIP-497).
+    /// The high watermark waits for the maximal ISR: every replica in the committed ISR or in a proposed ISR
+    /// (PR-05, KIP-497).
     HighWatermarkMaximalIsr,
-    /// A follower joins the ISR only once it has reached the start of the leader's epoch (PR-04).
+    /// A follower joins the ISR only after its log has reached the start offset of the leader's epoch (PR-04).
     IsrGrowthEpochStart,
-    /// A follower joins the ISR only once its log starts where the records lie that a request has deleted, and was
-    /// answered for (O13, KIP-107).
+    /// A follower joins the ISR only after its log start offset has caught up with every DeleteRecords request
+    /// that the leader has acknowledged (O13, KIP-107).
     IsrGrowthLogStart,
-    /// A deletion is answered only while enough replicas are in sync: with fewer, one outside of the ISR may be elected
-    /// that has not followed it (O13, KIP-966).
+    /// A leader completes a DeleteRecords request only while enough replicas are in sync. With fewer, a replica
+    /// outside the ISR that has not applied the deletion could be elected (O13, KIP-966).
     DeletionMinIsr,
-    /// An answer to an ISR proposal is of the leadership that proposed.
+    /// A leader ignores the controller's reply to an ISR proposal from another leader epoch.
     IsrAnswerLeaderEpoch,
-    /// An answer to an ISR proposal settles no newer one (PR-14).
+    /// A late reply to an older ISR proposal does not complete a newer proposal (PR-14).
     IsrAnswerCurrent,
-    /// Whoever was proposed counts after a refusal, too, until a newer registration voids all copies of the proposal
-    /// (PR-14).
+    /// The replicas of a rejected ISR proposal stay in the maximal ISR until a newer partition epoch
+    /// invalidates all copies of the proposal that may still be in flight (PR-14).
     IsrRefusedCounts,
-    /// A follower's progress counts only if its log is a prefix of the leader's.
+    /// A leader records a follower's progress only if the follower's log is a prefix of the leader's log.
     FollowerFetchVerified,
-    /// A follower whose log parts from the leader's is told so and given nothing (KIP-320).
+    /// If a follower's log diverges from the leader's, the leader reports the divergence and sends no records
+    /// (KIP-320).
     FollowerNotDiverged,
-    /// A follower whose empty log starts behind the leader's starts over, unless the records before were deleted.
+    /// A follower whose empty log starts after the leader's log start must restart from the leader's log start,
+    /// unless the skipped records were deleted.
     FollowerSkipsNoRecords,
-    /// A follower keeps what lies behind its high watermark until the leader's log says otherwise (PR-01).
+    /// A follower retains the records above its high watermark until the leader reports that they diverge
+    /// (PR-01).
     FollowerKeepsTail,
-    /// Diverging logs are cut to the smaller end of their largest common epoch (PR-02, KIP-279).
+    /// A diverging follower truncates to the smaller of the two logs' end offsets in their largest common epoch
+    /// (PR-02, KIP-279).
     DivergenceMinimum,
-    /// A leader's answer is taken only from the broker that is followed (PR-11).
+    /// A follower accepts a fetch reply only from the broker that it currently follows (PR-11).
     ReplicaAnswerLeader,
-    /// A leader's answer is taken only in the epoch that it answers (PR-11).
+    /// A follower accepts a fetch reply only if the reply is for its current leader epoch (PR-11).
     ReplicaAnswerEpoch,
-    /// A leader's answer is taken only at the offset that it answers (PR-11).
+    /// A follower accepts a fetch reply only if the reply is for its current fetch offset (PR-11).
     ReplicaAnswerOffset,
-    /// A new leader tells the latest offset only when its high watermark has caught up (OF-07, KIP-207).
+    /// A new leader returns the latest offset only after its high watermark has caught up (OF-07, KIP-207).
     LatestOffsetKnown,
-    /// A leader's answer is taken only while the log ends with the batch that the fetch named: cut and grown again, it
-    /// may be at the same offset with another history (PR-11).
+    /// A follower accepts a fetch reply only if its last batch still has the epoch that the fetch carried. A
+    /// log that was truncated and has grown again may end at the same offset with different records (PR-11).
     ReplicaAnswerLastEpoch,
-    /// Replicated batches are of no epoch above the leader's (PR-11).
+    /// A follower rejects replicated batches whose epoch is greater than the leader's epoch (PR-11).
     ReplicaBatchEpoch,
-    /// A follower that has what its leader is still appending is not told to cut it (PR-10).
+    /// A leader does not make a follower truncate batches that the leader itself is still appending to disk
+    /// (PR-10).
     FollowerAheadOfAppend,
-    /// A replica fetch is of its session's next sequence, from the newest life of its broker.
+    /// A replica fetch must carry the next sequence number of its session, and come from the newest incarnation
+    /// of its broker.
     ReplicaSessionSequence,
-    /// A follower's position is told to its partition until that has taken it, not only once: who refuses it may lead in a
-    /// moment.
+    /// A replica session repeats a follower's position to the partition until the partition accepts it, because
+    /// a replica that rejects the position may become the leader a moment later.
     ReplicaPositionTaken,
-    /// A reply to a replica fetch is of the session that is open.
+    /// A fetcher ignores a reply to a replica fetch that does not belong to its current session.
     ReplicaReplySession,
-    /// The producer state is rebuilt from the log at start (O15).
+    /// A replica rebuilds its producer state from the log at startup (O15).
     ProducersRebuilt,
-    /// A log may start inside of its first batch (KIP-107).
+    /// Recovery accepts a log whose start offset is in the middle of its first batch (KIP-107).
     LogStartInsideBatch,
-    /// A fetch that stops before lost records waits for news at the partition's end, not at the gap (L12).
+    /// A fetch whose read stops before lost records watches the end of the partition, and not the gap, where
+    /// the watch would fire at once (L12).
     WatchBehindGap,
-    /// A follower's log start moves only with its leader's (O13).
+    /// A follower advances its log start offset only when its leader does, and never by its own retention
+    /// (O13).
     RetentionOnLeader,
-    /// Nothing is deleted for its age by a wall clock that has just jumped (O1, O15).
+    /// Age-based deletion does not use a wall clock that has just jumped (O1, O15).
     ClockJumpWaits,
     // -- peers
-    /// Nodes of different clusters do not speak to each other.
+    /// The peer handshake rejects a node of a different cluster.
     PeerClusterId,
-    /// A node whose id is in use by one on another data directory is turned away.
+    /// The peer handshake rejects a node whose id is in use by a node with a different data directory.
     PeerDirectoryId,
     // -- storage
-    /// A log's names and identity are taken as synced only if it has held a record: a blank one is closed without (ST-03).
+    /// Recovery assumes that a log's directory entries and identity are synced only if the log has contained a
+    /// record, because an empty log is closed without syncing them (ST-03).
     LogNamesOnceSynced,
-    /// A checkpoint of derived state is used only on the log that it was made of (O15).
+    /// A checkpoint of derived state is used only with the log from which it was created (O15).
     SnapshotFitsLog,
-    /// Batches that an index leads to are those that were appended to this very segment (O41).
+    /// The batches that an index points to are verified, by checksum, to be the batches that were appended to
+    /// that segment (O41).
     IndexSpan,
-    /// What was read for a follower counts only if the log was not cut since the read was planned.
+    /// Data read for a follower is discarded if the log was truncated after the read was planned.
     ReadPlanNotCut,
-    /// Batches go from their file only to a follower that accepts none of an older epoch in their place.
+    /// A leader sends batches directly from their file (zero-copy) only to a follower whose last batch has the
+    /// leader's epoch. Such a follower rejects the data if a truncation changes the file during the send.
     FileForFollowerEpoch,
-    /// No batch is served or copied before it was checked (O41).
+    /// Every batch is checked for corruption before it is served or replicated (O41).
     RecordsChecked,
-    /// The page cache counts as kept only since all logs were recovered on it.
+    /// After a possible power loss, a node records the page cache as intact only once it has recovered all
+    /// logs.
     PageCacheAfterRecovery,
-    /// Files beside which no topic id is found are not taken for this topic's (ST-07, PR-15).
+    /// Log files without a stored topic id are removed, and not treated as data of the current topic of that
+    /// name (ST-07, PR-15).
     UnnamedRecordsRemoved,
-    /// What may have lost its way to the device in a failed sync is written again at the next start (ST-01).
+    /// After an unclean shutdown, a node rewrites the tail of each log, because a failed sync may have left it
+    /// in the page cache but not on disk (ST-01).
     TailRenewed,
-    /// A life that may have lost its tail in a power cut is not called complete (PR-06, KIP-966).
+    /// After a possible power loss a broker discards its previous broker epoch, so it cannot claim that its
+    /// logs are complete (PR-06, KIP-966).
     LostTailEndsLife,
     // -- coordinators
-    /// A coordinator decides only on a log that it has read to the end (OF-04).
+    /// A coordinator handles requests only after it has loaded its log to the end (OF-04).
     CoordinatorLoaded,
-    /// Records handed in belong to the load that is under way.
+    /// A coordinator ignores records that were read for a load of its log other than the current load.
     CoordinatorLoadCurrent,
-    /// The outcome of an append concerns the state that was loaded for it (GC-04).
+    /// A coordinator ignores the result of an append that is not in flight for its currently loaded state
+    /// (GC-04).
     CoordinatorAppendCurrent,
-    /// A coordinator tells committed offsets only while nobody can have been elected in its place (O20, OF-07).
+    /// A coordinator returns committed offsets only while it holds its lease, which rules out that a new
+    /// coordinator was elected (O20, OF-07).
     CoordinatorLease,
-    /// A member speaks of the present generation (OF-01).
+    /// A group member's request must carry the group's current generation (OF-01).
     GroupGeneration,
-    /// A static member's request comes from the present holder of its instance id (GC-01, KIP-345).
+    /// A static member's request must come from the member that currently owns its instance id (GC-01,
+    /// KIP-345).
     GroupInstanceId,
-    /// Offsets of a group with members age only while the group is stable (OF-05).
+    /// The offsets of a group that has members can expire only while the group is stable (OF-05).
     OffsetExpiryStable,
-    /// A committed offset is read only for the topic it was committed for (OF-06).
+    /// A committed offset is returned only for the topic id for which it was committed (OF-06).
     OffsetTopicId,
-    /// A member that is loaded from the log has the time-outs that it had before (O24).
+    /// A group member that is loaded from the log has the same timeouts as before the reload (O24).
     MemberReloadedWhole,
-    /// A heartbeat keeps its own member alive, and no other (O23).
+    /// A heartbeat extends only the session of the member that sent it (O23).
     HeartbeatOfOneMember,
     // -- transactions
-    /// A partition takes the first write of a transaction only after its coordinator has confirmed it (TX-01, KIP-890).
+    /// A partition accepts the first write of a transaction only after the transaction coordinator has verified
+    /// the transaction (TX-01, KIP-890).
     TransactionVerified,
-    /// A confirmation is void once the marker of its transaction is in the log (TX-01).
+    /// A partition ignores the coordinator's verification of a transaction whose marker is already in the log
+    /// (TX-01).
     TransactionStillOpen,
-    /// The end of a transaction ends its epoch, for clients that can follow (TX-01, KIP-890).
+    /// Ending a transaction bumps the producer epoch, for clients that support it (TX-01, KIP-890).
     TransactionEndsEpoch,
-    /// A transaction that runs out of time ends its epoch (TX-01).
+    /// A transaction timeout bumps the producer epoch (TX-01).
     TimeoutEndsEpoch,
-    /// A request to the coordinator names the producer's present epoch (TX-06).
+    /// A request to the transaction coordinator must carry the producer's current epoch (TX-06).
     TransactionEpoch,
-    /// The coordinator answers about an added partition once that is committed (TX-04).
+    /// The transaction coordinator confirms an added partition only after the addition is committed to its log
+    /// (TX-04).
     TransactionLogged,
-    /// A coordinator proves by a write that it still leads, before it answers from what it knows (O25).
+    /// Before a transaction coordinator replies from its in-memory state, it commits a write to prove that it
+    /// is still the leader (O25).
     TransactionAnswerConfirmed,
-    /// Markers leave once the decision is committed.
+    /// A coordinator sends transaction markers only after its decision to commit or abort is committed to its
+    /// log.
     MarkerAfterDecision,
-    /// A marker is not of a coordinator that was replaced (TX-05).
+    /// A partition rejects a transaction marker with a stale coordinator epoch (TX-05).
     MarkerCoordinatorEpoch,
-    /// A marker that comes again does not end the next transaction (TX-01).
+    /// A duplicate transaction marker does not end the producer's next transaction (TX-01).
     MarkerOnce,
-    /// A partition's answer counts only for the marker that it answers.
+    /// A partition's acknowledgement of a marker counts only for the transaction of that marker.
     MarkedThisTransaction,
     /// The group coordinator applies a marker before the transaction counts as complete (TX-07).
     MarkerApplied,
-    /// `read_committed` stops at the first open transaction (TX-03).
+    /// A `read_committed` fetch stops at the first offset of the oldest open transaction (TX-03).
     StableBeforeOpen,
-    /// A batch of a transaction that has ended is no duplicate of a new one (ID-03).
+    /// A new batch is not treated as a duplicate of a batch from a transaction that has ended (ID-03).
     DuplicateOfThisTransaction,
-    /// A new coordinator goes on with the time-out of each open transaction (O24).
+    /// A new coordinator resumes the timeout of each open transaction (O24).
     InheritedTransactionTimed,
-    /// A reader is told of each aborted transaction in its answer, also of one that ends behind another one (O26).
+    /// A fetch response lists every aborted transaction that overlaps its records, including a transaction that
+    /// ends after a later one (O26).
     AbortedListWhole,
-    /// A read ends where its list of aborted transactions does (O26).
+    /// If the list of aborted transactions in a fetch response reaches its limit, the read ends at the offset
+    /// that the list covers (O26).
     ReadEndsWithAbortedList,
-    /// A connection forgets its decisions when the ACLs change.
+    /// A connection clears its cached authorization decisions when the ACLs change.
     DecisionOfPresentRules,
-    /// A decision about a name holds for one kind of resource (O51).
+    /// A cached authorization decision for a resource name applies to only one resource type (O51).
     DecisionForOneKind,
-    /// The connections of a removed user or token end at their next request (O57).
+    /// The connections of a removed user or delegation token are closed at their next request (O57).
     RemovedAccountEnds,
-    /// A reader of stable offsets waits while a transaction holds newer ones (KIP-447).
+    /// An OffsetFetch that requires stable offsets must wait while an open transaction has pending offsets for
+    /// the partition (KIP-447).
     OffsetStable,
-    /// Compaction keeps a marker while records of its transaction are in the log (ST-09).
+    /// Compaction retains a transaction marker while records of its transaction are in the log (ST-09).
     MarkerOutlivesRecords,
-    /// Compaction keeps each batch that its producer may send again, not only the newest (ST-10).
+    /// Compaction retains every batch that its producer may still retry, not only the newest (ST-10).
     RetainedBatchesStay,
-    /// Compaction keeps tombstones while a replica is out of sync, which may hold what they delete (O36).
+    /// Compaction retains tombstones while a replica is out of sync, because that replica may still contain the
+    /// deleted records (O36).
     TombstoneWaitsForAll,
 
     // -- quorum
-    /// A vote, a voter and an announcement mean a disk, not only a node id (CQ-09, KIP-853).
+    /// Votes, voter entries and leader announcements identify a replica by directory id as well as node id
+    /// (CQ-09, KIP-853).
     QuorumDirectoryId,
-    /// A replica that has heard of a recovered quorum neither votes nor campaigns with the log of the lost one.
+    /// A replica that has learned of a recovered quorum neither votes nor campaigns with its log from the lost
+    /// quorum.
     QuorumLogNotSuperseded,
-    /// A recovered quorum does not yield to another recovery of the same lost quorum.
+    /// A recovered quorum rejects messages from a competing recovery of the same lost quorum.
     QuorumRivalRefused,
-    /// Nothing is said in an epoch, and no vote given, before it is on the device (CQ-02).
+    /// A voter syncs a new epoch or vote to disk before it sends any message that depends on it (CQ-02).
     QuorumVoteStored,
-    /// One vote in each epoch.
+    /// A voter grants its vote to at most one candidate per epoch.
     QuorumVoteOnce,
-    /// A vote goes to a log that has everything this one has.
+    /// A voter grants its vote only to a candidate whose log is at least as up to date as its own.
     QuorumVoteLogUpToDate,
-    /// No pre-vote is given while the leader is heard (KIP-996).
+    /// A voter grants no pre-vote while it is in contact with a live leader (KIP-996).
     QuorumPreVoteNoLeader,
-    /// An answer to a vote counts in the poll it was asked for.
+    /// A candidate counts a vote reply only in the election round in which it requested the vote.
     QuorumVoteReplyCurrent,
-    /// A majority elects; while disks are not known, everybody does.
+    /// A candidate needs the votes of a majority, or of all voters while their directory ids are unknown.
     QuorumMajority,
-    /// A leader that was restarted does not lead on in its epoch (CQ-02).
+    /// A quorum leader that restarts does not resume leading in the same epoch (CQ-02).
     QuorumNoResume,
-    /// Nothing of an older epoch's leader is believed.
+    /// A quorum replica ignores announcements and fetch replies from the leader of an older epoch.
     QuorumEpochNotStale,
-    /// A leader that no majority hears stands down (KAFKA-15489).
+    /// A quorum leader resigns if a majority of the voters stops fetching from it (KAFKA-15489).
     QuorumCheckQuorum,
-    /// A controller that was not followed lately assures no broker that it still leads (O20).
+    /// A controller grants leases to brokers only if a majority of the voters has followed it recently (O20).
     LeaseOfFollowedLeader,
-    /// A fetch that ends a silence may be old, and does not show that its sender still follows.
+    /// The first fetches after a period of silence do not extend the quorum leader's lease: they may be stale,
+    /// and do not prove that the sender still follows this leader.
     LeaseOfFreshFetch,
-    /// A fetch counts only in the epoch it names (PR-03).
+    /// A quorum leader accepts a fetch only if the fetch carries the current epoch (PR-03).
     QuorumFetchEpoch,
-    /// A fetch acknowledges flushed records only (CQ-02).
+    /// A quorum follower's fetch acknowledges only flushed records (CQ-02).
     QuorumFetchFlushed,
-    /// An answer to a fetch counts only if it is the one waited for (PR-11).
+    /// A quorum follower accepts only the reply to the fetch that it has in flight (PR-11).
     QuorumFetchReplyCurrent,
-    /// And only in the life of the node that asked (PR-11).
+    /// A quorum follower ignores replies to the fetches of its previous incarnation (PR-11).
     QuorumFetchReplyOfThisLife,
-    /// A leader counts itself up to its flushed end only (CQ-02).
+    /// A quorum leader counts only its flushed records towards the majority for a commit (CQ-02).
     QuorumLeaderFlushed,
-    /// Nothing is committed before a record of the leader's own epoch is (CQ-01).
+    /// A quorum leader advances the high watermark only once a record of its own epoch is committed (CQ-01).
     QuorumOwnEpochCommit,
-    /// A batch follows on the log in offset and epoch.
+    /// A quorum follower appends a batch only if its offset and epoch continue the log.
     QuorumBatchContinues,
-    /// What is committed is never cut (CQ-06).
+    /// A quorum follower never truncates committed records (CQ-06).
     QuorumTruncateUncommitted,
-    /// Voters change only after a commit of the leader's own epoch (CQ-05).
+    /// A quorum leader changes the voter set only after it has committed a record of its own epoch (CQ-05).
     QuorumVoterChangeOwnEpoch,
-    /// One change of voters at a time (CQ-05).
+    /// At most one change of the voter set is in progress at a time (CQ-05).
     QuorumVoterChangeAlone,
-    /// After a truncation the voters are those that the rest of the log tells (CQ-05).
+    /// A truncation rolls the voter set back to the last set in the remaining log (CQ-05).
     QuorumVoterRollback,
-    /// A snapshot holds committed records only (CQ-07).
+    /// A metadata snapshot contains only committed records (CQ-07).
     QuorumSnapshotCommitted,
-    /// A piece of a snapshot follows the one before.
+    /// A follower that downloads a snapshot accepts a chunk only if it directly follows the previous chunk.
     QuorumSnapshotPieceNext,
     // -- metadata
-    /// A broker's request to the controller names the epoch of its current registration (KIP-380).
+    /// A broker's request to the controller must carry the broker epoch of its current registration (KIP-380).
     ControllerBrokerEpoch,
-    /// A node id whose process lives is not given to a process of another directory (KIP-380).
+    /// While a broker's process is alive, the controller rejects a registration of the same node id from a
+    /// different data directory (KIP-380).
     RegistrationNotDuplicate,
-    /// A request to register is not of a process that ended before the registered one began.
+    /// The controller rejects a delayed registration from a process that ended before the currently registered
+    /// process started.
     RegistrationNotLate,
-    /// A process that registers again keeps its epoch (CQ-10).
+    /// A broker process that repeats its registration retains its broker epoch (CQ-10).
     RegistrationIncarnation,
-    /// A broker that may have lost records in an unclean stop leaves ISR and ELR (PR-06, KIP-966).
+    /// A broker that may have lost records in an unclean shutdown is removed from every ISR and ELR (PR-06,
+    /// KIP-966).
     UncleanRestartLeaves,
-    /// Whoever leaves an ISR below its minimum stays eligible to lead, and nobody stays in the ISR for want of others (PR-06, KIP-966).
+    /// A replica that leaves an ISR below its minimum size remains eligible to lead (ELR), and an inactive
+    /// replica is removed even if it is the last ISR member (PR-06, KIP-966).
     EligibleLeadersKept,
-    /// A broker is let in once it has applied its own registration.
+    /// The controller unfences a broker only after the broker has applied its own registration record.
     UnfenceCaughtUp,
-    /// And once its next process will know of it: else a death right after counts as an unclean stop (PR-06, KIP-966).
+    /// A broker is unfenced only after it has persisted its broker epoch. Otherwise a process crash right
+    /// afterwards would count as an unclean shutdown (PR-06, KIP-966).
     LetInOnceRemembered,
-    /// An ISR is changed by the partition's leader (PR-14).
+    /// The controller accepts an ISR change only from the partition's leader (PR-14).
     AlterPartitionLeader,
-    /// And in its own leader epoch (PR-14).
+    /// The controller accepts an ISR change only if it carries the current leader epoch (PR-14).
     AlterPartitionLeaderEpoch,
-    /// And only if nothing else has changed the partition since (PR-14, KIP-497).
+    /// The controller accepts an ISR change only if it carries the current partition epoch (PR-14, KIP-497).
     AlterPartitionEpoch,
-    /// No fenced or stopping broker joins an ISR (PR-07, KIP-841).
+    /// A broker that is fenced or shutting down cannot join an ISR (PR-07, KIP-841).
     IsrMemberActive,
-    /// A member of an ISR is alive in the life in which it caught up (PR-07, KIP-903).
+    /// A broker joins an ISR only if it still has the broker epoch with which it caught up (PR-07, KIP-903).
     IsrMemberEpoch,
-    /// No broker whose log of the partition failed joins its ISR.
+    /// A broker whose log of a partition has failed cannot join that partition's ISR.
     IsrMemberHealthy,
-    /// Nor is it elected.
+    /// A replica whose log has failed cannot be elected leader.
     FailedReplicaLeadsNothing,
-    /// A report of a failed log is not believed again once the replica was made anew.
+    /// The controller ignores a delayed report of a replica's health, such as a failure report that arrives
+    /// after the replica was recreated.
     HealthReportInOrder,
-    /// A replica that may be the last complete one is not taken for one that was made anew.
+    /// The controller does not mark a failed replica as repaired while it may be the last complete replica,
+    /// because a recreated replica lacks the records.
     MendedOutsideIsr,
-    /// A leader is elected that may lack records only where that is allowed.
+    /// A replica that may lack committed records is elected only if an unclean election is enabled or
+    /// requested.
     ElectionClean,
-    /// A reassignment lets nobody go before those who stay are as many in sync as `min.insync.replicas` (KIP-455, KIP-966).
+    /// A reassignment removes replicas only after at least `min.insync.replicas` of the remaining replicas are
+    /// in sync (KIP-455, KIP-966).
     ReassignmentKeepsMinimum,
-    /// The controller answers from what is committed, also where it had nothing to write (CQ-11).
+    /// The controller replies only once the state on which the reply depends is committed, even if the request
+    /// wrote no records (CQ-11).
     AnswerCommitted,
-    /// Committed metadata are queued before the controller unlocks, so that no later commit overtakes them (O37).
+    /// Committed metadata is queued before the controller releases its lock, so that a later commit cannot
+    /// overtake it (O37).
     CommitsQueuedUnderLock,
-    /// A request that deletes a setting may leave its value out (KIP-339).
+    /// A request that deletes a setting may omit the value (KIP-339).
     DeletionNeedsNoValue,
-    /// A word that is appended to a list twice stands in it once (O63).
+    /// Appending the same item twice to a list-valued setting adds it only once (O63).
     WordAppendedOnce,
-    /// No two blocks of producer ids overlap (O63).
+    /// The blocks of producer ids that the controller allocates never overlap (O63).
     ProducerIdBlocksApart,
-    /// Nobody logs in with a delegation token that has expired (KIP-48).
+    /// An expired delegation token cannot be used to authenticate (KIP-48).
     TokenNotExpired,
     // -- the code around the machines
-    /// A reader is sent to the first record behind damage, and to no later one (O62).
+    /// After a damaged range of the log, a consumer resumes at exactly the first readable record (O62).
     ReadableBehindDamage,
-    /// A coordinator loads the records behind damage, too (O62).
+    /// A coordinator continues to load its log after a damaged range (O62).
     LoadBehindDamage,
-    /// A coordinator also loads a log that takes several steps (O24).
+    /// A coordinator loads its entire log even if the load takes several steps (O24).
     LoadTakesEveryStep,
-    /// An election that may lose records is counted (O62).
+    /// Every unclean leader election is counted in the metrics (O62).
     UncleanElectionCounted,
-    /// A log whose start has moved still knows its aborted transactions after a restart (O26).
+    /// A log whose start offset has advanced restores its aborted transactions after a restart (O26).
     AbortedKeptAfterDeletion,
-    /// Open replicas follow a change of the brokers' defaults (O46).
+    /// Open replicas apply changes to the brokers' default settings (O46).
     ReplicasFollowDefaults,
-    /// A share partition gets the lock duration of its group's settings (O32).
+    /// A share partition uses the lock duration from its group's settings (O32).
     ShareLockAsConfigured,
-    /// A replica gets `producer.id.expiration.ms` in its own unit (O64).
+    /// A replica interprets `producer.id.expiration.ms` in the correct unit (O64).
     ProducerExpiryAsConfigured,
     // -- registration
-    /// A reply of the controller answers this process, not one before it (CQ-10).
+    /// A broker ignores controller replies that are addressed to its previous incarnation (CQ-10).
     ControllerReplyOfThisLife,
-    /// A reply of the controller answers the request that is waited for.
+    /// A broker accepts a controller reply only if it matches the request in flight.
     ControllerReplyExpected,
-    /// A lease counts from its heartbeat, not from the end of the lease before (O48).
+    /// A broker's lease is measured from the heartbeat that renewed it, not from the end of the previous lease
+    /// (O48).
     LeaseNotAddedUp,
     // -- share groups
-    /// A request belongs to the share session's epoch that comes next (KIP-932).
+    /// A share request must carry the next epoch of its share session (KIP-932).
     ShareSessionEpoch,
-    /// A member of a share group knows the epoch that it was told last (KIP-932).
+    /// A share group member's heartbeat must carry a member epoch that the coordinator recognises (KIP-932).
     ShareMemberEpoch,
-/// A member of a group that the broker assigns names its epoch, or one whose successor it has missed (KIP-848).
+/// In a group with broker-side assignment, a member must send its current member epoch, or the previous one if
+/// it missed the response with the new epoch (KIP-848).
 MemberEpoch,
-/// A member gets a partition only after its last owner has let go of it.
+/// A group member is assigned a partition only after the previous owner has released it.
 PartitionReleased,
-/// The target of an epoch does not change once a member has that epoch.
+/// The target assignment of a group epoch does not change once any member has reached that epoch.
 OneTargetPerEpoch,
-/// A commit with an older epoch is for partitions that the member has had since then (KIP-1251).
+/// An offset commit with an older member epoch is accepted only for partitions that the member has owned since
+/// that epoch (KIP-1251).
 AssignmentEpoch,
-    /// What a heartbeat leaves out stays as the member said it before (O54).
+    /// A field that a heartbeat omits retains the value that the member sent last (O54).
     LeftOutStays,
-    /// A member that leaves out its list of partitions has not let go of any (O52).
+    /// A heartbeat that omits the list of owned partitions releases none of them (O52).
     SilenceReleasesNothing,
-    /// A cooperative classic member has not let go of what its subscription lists (O52, KIP-429).
+    /// A classic member with the cooperative protocol still owns the partitions that its subscription lists
+    /// (O52, KIP-429).
     CooperativeMemberOwns,
-    /// A consumer group takes over what the members of a classic one are still to let go of (O56).
+    /// When a classic group is upgraded to a consumer group, its members' pending revocations are preserved
+    /// (O56).
     UpgradeKeepsRevoking,
-    /// A classic group goes on in the epoch of the consumer group that it was (O56).
+    /// When a consumer group is downgraded to a classic group, its group epoch becomes the generation (O56).
     DowngradeKeepsEpoch,
-    /// Only one thread of a process has a task, in any role (O52, KIP-1071).
+    /// A streams task is assigned to at most one thread of a process, in any role (O52, KIP-1071).
     OneCopyPerProcess,
-    /// A member that has let go in time is not removed for it later (O53).
+    /// Releasing revoked partitions in time cancels the member's rebalance timeout, so the member is not
+    /// removed later (O53).
     ReleaseEndsDeadline,
-    /// A group with members does not give its id to a group of another type (O53).
+    /// A group that has members cannot be replaced by a group of another type with the same id (O53).
     GroupIdOfOneType,
-    /// A group gets a new target when one of its topics has grown (L4).
+    /// A group computes a new target assignment when partitions are added to a subscribed topic (L4).
     NewPartitionsAssigned,
-    /// A member acknowledges what it has, and nothing else (SH-01).
+    /// A share group member can acknowledge only records that it has acquired (SH-01).
     ShareRecordsHeld,
-    /// An acknowledgement is answered once it is stored (SH-02).
+    /// A share partition confirms an acknowledgement only after it is persisted (SH-02).
     ShareAcknowledgedStored,
-    /// A delivery counts that ends with its lock (SH-05).
+    /// A delivery whose acquisition lock expires counts towards the record's delivery count (SH-05).
     ShareTimeoutCounted,
-    /// Nobody claims a share partition who led its partition before its present owner (SH-03).
+    /// The share coordinator rejects a request for ownership of a share partition if its leader epoch is older
+    /// than the current owner's (SH-03).
     ShareClaimNotOlder,
-    /// Only its owner writes the state of a share partition (SH-03).
+    /// Only the current owner of a share partition can write its state (SH-03).
     ShareWriteByOwner,
-    /// A partition that comes to a topic on which a share group works already is worked on from its first record (SH-06,
-    /// KAFKA-20742).
+    /// When a partition is added to a topic that a share group already consumes, the group reads the new
+    /// partition from its first record (SH-06, KAFKA-20742).
     ShareLaterPartitionWhole,
-    /// A renewed lock counts from the renewal (O32, KIP-1222).
+    /// A renewed acquisition lock is measured from the renewal, not from the acquisition (O32, KIP-1222).
     ShareRenewalFromNow,
-    /// A cell that its last member has left still tries again what has failed (O49).
+    /// A share cell continues to retry failed operations after its last member has left (O49).
     ShareRetriesWhenLeft,
     // -- schemas
-    /// A new version is taken only if the versions, settings and references that it was checked against are still the same.
+    /// A new schema version is registered only if the versions, settings and references that it was validated
+    /// against are unchanged.
     SchemaPlanCurrent,
-    /// The registry says what is missing or latest only while nobody can have been elected in its place.
+    /// The schema registry reports a schema as missing or as the latest only while it holds its lease, which
+    /// rules out that a new leader was elected.
     SchemaLease,
-    /// An import takes no id that means, or has meant, another schema.
+    /// An import cannot use a schema id that identifies, or once identified, a different schema.
     SchemaIdMeansOne,
-    /// The number of a subject's highest version is not given again after that version was deleted for good.
+    /// The highest version number of a subject is not reused after that version was permanently deleted.
     SchemaVersionOnce,
     // -- mirrors
-    /// Only the mirror appends to a mirror partition.
+    /// A mirror partition rejects all writes other than the mirror's own appends.
     MirrorTakesNoWrites,
-    /// A leader takes a mirror's change only in the epoch, and at the end, that it was decided for.
+    /// A leader applies a mirror's change only at the leader epoch and log end offset for which the change was
+    /// planned.
     CopyPosition,
-    /// A leader cuts its copy only while its own epoch has no batch.
+    /// The leader of a mirror partition truncates its log only while the log has no batch of the current leader
+    /// epoch.
     CopyCutInNewEpoch,
-    /// A mirror goes on only where the source still has its last batch.
+    /// A mirror resumes copying only if the source still contains the last copied batch.
     CopyComparesLastBatch,
-    /// A mirror copies only from the topic whose id it began with.
+    /// A mirror copies only from a source topic with the same topic id as when copying started.
     CopySourceTopicId,
-    /// A mirror follows the source's leader of the newest epoch that it has seen.
+    /// A mirror rejects a source leader whose epoch is older than the newest epoch that the mirror has seen.
     CopySourceEpoch,
-    /// A mirror of a compacted topic stops where tombstones may have come and gone unseen.
+    /// A mirror of a compacted topic stops if the source may have removed tombstones before they were copied.
     CopyMissesNoTombstone,
-    /// The producers of copied batches are forgotten where a promoted epoch begins.
+    /// The producer state of mirrored batches is cleared at the start of the first epoch after a promotion.
     CopiedProducersForgotten,
-    /// A promoted leader aborts the copied transactions that are open.
+    /// After a promotion, the leader aborts the mirrored transactions that are still open.
     FailoverAborts,
-    /// A promotion waits until every replica in sync has the source's end.
+    /// A mirror's promotion waits until every in-sync replica has reached the source's end offset.
     PromotionHasAll,
-    /// A promotion or a cut goes by reports of the present leader epochs.
+    /// A mirror's promotion or truncation uses only partition reports from the current leader epochs.
     MirrorReportEpoch,
-    /// A copied offset is not beyond what the copy has.
+    /// A mirrored group offset never exceeds the end of the mirrored records.
     CopiedOffsetsHeldBack,
-    /// A mirror leaves the offsets of a group alone in the topics on which it works here.
+    /// A mirror does not overwrite a group's offsets for topics that the group already consumes in the target
+    /// cluster.
     CopiedOffsetsSpareMovedGroup,
     // -- object store
-    /// A replica deletes local segments only below a committed pointer (O71).
+    /// A replica deletes local segments only if a committed manifest pointer covers them (O71).
     LocalDeletionBelowPointer,
-    /// The controller takes a pointer only from the present leader, in its present epoch (O72).
+    /// The controller accepts a manifest pointer only from the current leader, in the current leader epoch
+    /// (O72).
     PointerLeaderEpoch,
-    /// A pointer replaces the version that its leader has seen (O72).
+    /// A new manifest pointer must have the version that directly follows the current pointer's version (O72).
     PointerVersion,
-    /// A piece ends at the last stable offset, not at the high watermark (O70).
+    /// An uploaded chunk extends at most to the last stable offset, not to the high watermark (O70).
     UploadBelowStable,
-    /// A piece names the aborted transactions that touch it (O70).
+    /// An uploaded chunk lists the aborted transactions that overlap it (O70).
     PieceHasAborted,
-    /// A replica leads only with a log that has what the store has (O72).
+    /// A replica serves as leader only if its log agrees with the data in the object store (O72).
     StoreWins,
-    /// A replica knows the producers of records that have left its disk (O74).
+    /// A replica restores the producer state of records that are no longer on its disk from the manifest's
+    /// producer snapshot (O74).
     BorderHasProducers,
-    /// DeleteRecords is answered only when the pointer has the new start (O13).
+    /// A leader completes DeleteRecords only after the manifest pointer contains the new start offset (O13).
     DeletionWaitsForPointer,
-    /// A compacted log is uploaded anew if the cleaner was ahead of the upload (O75).
+    /// The upload of a compacted log restarts if the log cleaner has overtaken it (O75).
     CleanedLogUploadedAnew,
-    /// The sweep spares objects that a leader can still propose (O72).
+    /// Garbage collection does not delete uploaded objects that a leader can still propose in a manifest
+    /// pointer (O72).
     SweepSparesUploads,
-    /// Only the cluster with the newest claim and its lease deletes objects, and no upload under an older claim counts (O72).
+    /// Only the cluster that holds the newest ownership marker and its lease deletes objects, and uploads under
+    /// an older marker are rejected (O72).
     SweepHoldsClaim,
 }
 
-/// Per-run switches and counters. One run, one thread.
+/// The guard switches and counters of one simulation run. They are thread-local, because each run uses one
+/// thread.
 #[cfg(sim)]
 pub mod run {
     use super::Guard;
     use crate::sorted::SortedMap;
     use std::cell::Cell;
 
-    /// How often a guard held and how often it did not.
+    /// How often a guard's condition was true and false during a run.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Count {
-        /// Times the condition was true.
+        /// The number of times that the guard's condition was true.
         pub accepts: u64,
-        /// Times the condition was false (also if the switch then said true).
+        /// The number of times that the guard's condition was false, even if the guard was switched off and
+        /// evaluated to `true`.
         pub rejects: u64,
     }
 
-    /// One guard in one run.
+    /// The off switch and the counters of one guard in one run.
     struct Switch {
         is_off: Cell<bool>,
         count: Cell<Count>,
@@ -522,7 +594,8 @@ pub mod run {
         static RUN: [Switch; Guard::ALL.len()] = const { [const { Switch::new() }; Guard::ALL.len()] };
     }
 
-    /// Starts a run on this thread with these guards switched off and all counters at zero.
+    /// Starts a run on this thread: switches off the guards in `off`, switches on all others, and resets all
+    /// counters.
     pub fn begin(off: impl IntoIterator<Item = Guard>) {
         RUN.with(|run| {
             for switch in run {
@@ -533,7 +606,7 @@ pub mod run {
         });
     }
 
-    /// What each guard of this thread's run has counted so far.
+    /// Returns the counters of every guard that this thread's run has evaluated so far.
     pub fn counts() -> SortedMap<Guard, Count> {
         let all = Guard::ALL.iter().map(|guard| (*guard, RUN.with(|run| run[*guard as usize].count.get())));
         all.filter(|(_, count)| *count != Count::default()).collect()
@@ -544,7 +617,8 @@ pub mod run {
         RUN.with(|run| run[guard as usize].is_off.get())
     }
 
-    /// Counts a check and applies the switch. Called by `guard!`.
+    /// Counts one evaluation of `guard`, and returns `condition`, or `true` if the guard is switched off.
+    /// Called by `guard!`.
     pub fn check(guard: Guard, holds: bool) -> bool {
         RUN.with(|run| {
             let Switch { is_off, count } = &run[guard as usize];

@@ -1,36 +1,37 @@
-//! The decisions of a Highwater cluster, as state machines without IO.
+//! The decision logic of a Highwater cluster, written as state machines without I/O.
 //!
-//! This crate decides where a record goes, when it is committed, which broker leads a partition, and who belongs to a
-//! consumer group. Nothing in it opens a file or a socket, reads a clock, starts a thread or draws a random number. A
-//! *shell* does that: the `node` crate in production, the `sim` crate in tests. So a whole cluster can run in one
-//! thread, and a run that failed can be replayed step by step.
+//! This crate decides where a record is stored, when it is committed, which broker leads a partition, and which
+//! members belong to a consumer group. The crate never opens a file or socket, reads a clock, starts a thread
+//! or uses a source of randomness. A *shell* does all of that: the `node` crate in production, and the `sim`
+//! crate in tests. An entire cluster can therefore run on one thread, and a failed run can be replayed step by
+//! step.
 //!
 //! ```text
 //!           input: a request, "appended", the time            effect: append, send, reply
 //!   shell ─────────────────────────────────────────▶ machine ─────────────────────────────▶ shell
 //! ```
 //!
-//! Begin with [`machine`], the trait of most machines, and with [`replica`], the machine of a partition. The
-//! others:
+//! Start with [`machine`], which defines the trait that most machines implement, and [`replica`], the state
+//! machine of a partition. The main modules are:
 //!
 //! | module | what it decides |
 //! | --- | --- |
 //! | [`batch`] | whether a producer's records are valid |
 //! | [`replica`] | what a partition appends, what consumers may read, which replicas are in sync |
-//! | [`cell`] | what follows from a step of a partition, and in which order |
-//! | [`fetch`] | when a waiting fetch is answered |
-//! | [`coordinator`] | who is a member of a consumer group, and how far the group has read |
+//! | [`cell`] | which actions follow a step of a partition, and in which order |
+//! | [`fetch`] | when a waiting fetch completes |
+//! | [`coordinator`] | the members and committed offsets of a consumer group |
 //! | [`metadata`] | topics, brokers, settings, and which broker leads which partition |
 //! | [`quorum`] | which controller is active, and which metadata are committed |
-//! | [`registration`] | how a broker joins its cluster and leaves it |
-//! | [`config`] | which value a setting has |
-//! | [`quota`], [`retention`] | how long a client has to wait, and which segments are deleted |
-//! | [`tier`] | what an object store holds of a partition |
-//! | [`ageing`] | how old things are when the wall clock has jumped |
-//! | [`transport`], [`client`] | what nodes send each other, and what our own client sends |
+//! | [`registration`] | how a broker joins and leaves its cluster |
+//! | [`config`] | the effective value of each setting |
+//! | [`quota`], [`retention`] | how long a client is throttled, and which segments are deleted |
+//! | [`tier`] | which parts of a partition are in the object store |
+//! | [`ageing`] | the age of data after the wall clock has jumped |
+//! | [`transport`], [`client`] | the messages between nodes, and the requests of Highwater's own client |
 //!
-//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
-//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** Its items are public only so that Highwater's other crates can use them, and
+//! they change without notice. Rustdoc hides them unless `RUSTDOCFLAGS` contains `--cfg internal_docs`.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]

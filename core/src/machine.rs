@@ -1,31 +1,40 @@
-//! The usual shape of a state machine (ARCHITECTURE.md has the others): a closed input enum in, effects out.
+//! The trait that most state machines implement: a machine handles a closed enum of inputs and emits effects.
+//! ARCHITECTURE.md describes the other shapes of machines.
 
 use crate::time::{Instant, Now};
 
-/// A sans-IO state machine, driven by a shell that owns clock, disk and network.
+/// A sans-I/O state machine, driven by a shell that owns the clock, disk and network.
 ///
-/// The shell's whole contract: hand inputs in, carry the effects out (storage effects of one machine in the
-/// order emitted, others in any order), call [`Machine::handle_timeout`] when [`Machine::next_timeout`] is due.
+/// The shell must:
+///
+/// - pass inputs to [`Machine::handle`];
+/// - execute the effects: the storage effects of one machine in the order emitted, and other effects in any
+///   order;
+/// - call [`Machine::handle_timeout`] when [`Machine::next_timeout`] is due.
 pub trait Machine {
-    /// What the machine can hear. Closed: everything that happens to it is a variant.
+    /// The events that the machine handles. The enum is closed: every event that affects the machine is a
+    /// variant.
     type Input;
-    /// What the machine can ask for.
+    /// The actions that the machine asks its shell to execute.
     type Effect;
 
-    /// Takes one input and pushes what follows from it.
+    /// Handles one input, and pushes the resulting effects to `out`.
     fn handle(&mut self, now: Now, input: Self::Input, out: &mut Outbox<Self::Effect>);
 
-    /// Takes the passing of [`Machine::next_timeout`]. Early and late calls are harmless.
+    /// Handles the expiry of the deadline from [`Machine::next_timeout`]. Early and late calls are harmless.
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Self::Effect>);
 
-    /// When the machine next wants [`Machine::handle_timeout`]; `None` if it waits for inputs only.
+    /// Returns when the shell must next call [`Machine::handle_timeout`], or `None` if the machine only waits
+    /// for inputs.
     fn next_timeout(&self) -> Option<Instant>;
 
-    /// Panics if the machine's state contradicts itself. Cheap enough for every step in the simulator.
+    /// Panics if the machine's state violates an invariant. Cheap enough for the simulator to call after every
+    /// step.
     fn assert_invariants(&self);
 }
 
-/// Where a machine puts its effects. Owned by the shell and reused, so that a step allocates nothing.
+/// The buffer to which a machine writes its effects. The shell owns and reuses it, so that a step does not
+/// allocate.
 #[derive(Debug)]
 pub struct Outbox<E> {
     effects: Vec<E>,
@@ -38,27 +47,27 @@ impl<E> Default for Outbox<E> {
 }
 
 impl<E> Outbox<E> {
-    /// An empty outbox.
+    /// Creates an empty outbox.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds an effect behind those already there.
+    /// Appends an effect to the outbox.
     pub fn push(&mut self, effect: E) {
         self.effects.push(effect);
     }
 
-    /// Takes all effects in the order emitted and leaves the capacity behind.
+    /// Removes all effects in the order emitted, and retains the allocated capacity.
     pub fn drain(&mut self) -> std::vec::Drain<'_, E> {
         self.effects.drain(..)
     }
 
-    /// The effects that wait, in the order emitted.
+    /// Returns the pending effects, in the order emitted.
     pub fn as_slice(&self) -> &[E] {
         &self.effects
     }
 
-    /// Whether nothing waits.
+    /// Whether the outbox contains no effects.
     pub fn is_empty(&self) -> bool {
         self.effects.is_empty()
     }

@@ -1,11 +1,11 @@
-//! Numbers that follow from a seed (SplitMix64): for jitter and ids, never for secrets. Machines are built with a
-//! seed; what to do with the numbers is theirs.
+//! Deterministic pseudo-random numbers (SplitMix64) for jitter and ids. Never use them for secrets. A machine
+//! receives a seed when it is constructed, and derives its random numbers from that seed.
 
-/// How far the state moves with each number.
+/// The amount that SplitMix64 adds to its state for each generated number.
 pub const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The number of a state, which is the seed plus a multiple of [`STEP`]. For those who keep the state elsewhere, in an
-/// atomic for example.
+/// Returns the SplitMix64 output for `state`, which is the seed plus a multiple of [`STATE_INCREMENT`]. For
+/// callers that store the state themselves, for example in an atomic.
 pub const fn mix(state: u64) -> u64 {
     let mut z = state;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -13,24 +13,26 @@ pub const fn mix(state: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Where a process begins to number what it asks of other nodes. Who is asked may answer when another process has taken its
-/// place, which must not find such an answer to a question of its own.
+/// Returns the id at which a process starts to number its requests to other nodes.
+///
+/// A peer may reply after the requester has restarted. Starting at a random id prevents the new process from
+/// mistaking such a reply for the reply to one of its own requests.
 pub const fn first_number(seed: u64) -> u64 {
-    // Far from the end, and shorter on the wire.
+    // A 40-bit value is far from overflowing, and is shorter on the wire.
     mix(seed) >> 24
 }
 
-/// A stream of numbers that follows from its seed.
+/// A deterministic pseudo-random number generator.
 #[derive(Clone, Debug)]
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {
-    /// The stream of a seed.
+    /// Creates a generator from a seed.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
+    /// Returns the next pseudo-random number.
     pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(STEP);
         mix(self.0)

@@ -1,67 +1,74 @@
-//! Which segments may go: pure decisions over what the log says of its segments.
+//! Log retention: a pure function that chooses the segments to delete from the summaries of a log's segments.
 //!
-//! Segments go oldest first and whole; a log start inside a segment hides records until all of the segment lies
-//! before it. Nothing at or beyond the high watermark is ever chosen (ST-11, O13). Not in here: compaction.
+//! Segments are deleted oldest first, and only in their entirety. A log start offset inside a segment hides the
+//! earlier records until the entire segment is below the log start. Records at or beyond the high watermark are
+//! never deleted (ST-11, O13). Compaction is implemented elsewhere.
 
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
-/// A segment, as retention sees it.
+/// The properties of a log segment that retention decisions depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentSummary {
-    /// Its first offset.
+    /// The segment's first offset.
     pub base_offset: Offset,
-    /// The offset behind its last record: the base offset of the next segment, or the log's end.
+    /// The offset after the segment's last record: the base offset of the next segment, or the log end offset.
     pub next_offset: Offset,
     pub size_bytes: u64,
-    /// Its largest record timestamp; of the file's last change if it has no record that has one.
+    /// The largest record timestamp in the segment, or the file's modification time if no record has a
+    /// timestamp.
     pub max_timestamp: Timestamp,
 }
 
-/// A topic's limits (`retention.ms`, `retention.bytes`); none means without limit, as Kafka's −1.
+/// A topic's retention limits (`retention.ms`, `retention.bytes`). `None` means unlimited, like −1 in Kafka.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetentionLimits {
-    /// `retention.ms`. Not applied to a topic that is compacted only.
+    /// The maximum age of a segment (`retention.ms`). `None` if unlimited, or if the topic is only compacted.
     pub age_ms_max: Option<i64>,
-    /// `retention.bytes`. Not applied to a topic that is compacted only.
+    /// The size limit of the log (`retention.bytes`). `None` if unlimited, or if the topic is only compacted.
     pub size_bytes_max: Option<u64>,
 }
 
 impl RetentionLimits {
-    /// `None` is "no limit". With `deletes` false (`cleanup.policy=compact`) only the log start deletes.
+    /// Creates a topic's limits, where `None` means unlimited. If `has_delete_policy` is false
+    /// (`cleanup.policy=compact`), the limits are ignored, and only segments below the log start offset are
+    /// deleted.
     pub fn new(deletes: bool, age_ms_max: Option<i64>, size_bytes_max: Option<u64>) -> Self {
         if deletes { Self { age_ms_max, size_bytes_max } } else { Self::default() }
     }
 }
 
-/// Why segments go.
+/// The reason why retention deletes segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetentionReason {
-    /// They lie before the log start.
+    /// The segments are entirely below the log start offset.
     LogStart,
-    /// They are older than `retention.ms`.
+    /// The segments are older than `retention.ms`.
     Age,
     /// The log is larger than `retention.bytes`.
     Size,
 }
 
-/// What is to be done.
+/// The result of a retention check: the segments to delete, and the new log start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// How many of the oldest segments go.
+    /// The number of segments to delete, starting with the oldest.
     pub segments: usize,
-    /// The log start after that.
+    /// The log start offset after the deletion.
     pub log_start: Offset,
-    /// Why the newest of them goes.
+    /// The reason why the newest of the selected segments is deleted.
     pub reason: RetentionReason,
-    /// The active segment goes, too: roll a new one at the log's end first.
+    /// Whether the active segment is deleted too, so that the caller must first roll a new segment at the log
+    /// end.
     pub rolls_active: bool,
 }
 
-/// Chooses the segments to delete, of all segments in order, the active one last. None if nothing goes.
+/// Chooses the segments to delete. `segments` lists all segments in offset order, with the active segment last.
+/// Returns `None` if there is nothing to delete.
 ///
-/// As Kafka's `deleteOldSegments`: those wholly before the log start, then by age, then by size. The active segment
-/// may go, too, if it has records and all of them are to go, so that a silent topic empties.
+/// Like Kafka's `deleteOldSegments`, it selects the segments entirely below the log start offset, then segments
+/// by age, then by size. The active segment is deleted too if it contains records and all of them qualify, so
+/// that an idle topic becomes empty.
 pub fn retention(
     segments: &[SegmentSummary],
     log_start: Offset,
@@ -94,7 +101,8 @@ pub fn retention(
     Some(Retention { segments: count, log_start, reason, rolls_active: count == segments.len() })
 }
 
-/// How many of the oldest go so that what is left is not below the limit: Kafka keeps at least `retention.bytes`.
+/// Returns how many of the oldest segments can be deleted without shrinking the log below its size limit. Like
+/// Kafka, this retains at least `retention.bytes`.
 fn excess(
     segments: &[SegmentSummary],
     limits: &RetentionLimits,
@@ -119,7 +127,7 @@ fn excess(
 mod tests {
     use super::*;
 
-    /// Segments of ten records and 100 bytes each; the last one is active.
+    /// Builds one segment of ten records and 100 bytes for each timestamp. The last segment is the active one.
     fn log(max_timestamps: &[i64]) -> Vec<SegmentSummary> {
         let segment = |(i, t): (usize, &i64)| SegmentSummary {
             base_offset: Offset(10 * i as i64),
@@ -134,7 +142,8 @@ mod tests {
         RetentionLimits::new(true, (age >= 0).then_some(age), u64::try_from(size).ok())
     }
 
-    /// At time 1000: (segments, log start, reason), of a log that starts at `start` and is committed to `hw`.
+    /// Plans retention at time 1000 for a log with start offset `start` and high watermark `hw`. Returns the
+    /// number of deleted segments, the new log start offset and the reason.
     fn gone(
         times: &[i64],
         start: i64,
@@ -153,12 +162,12 @@ mod tests {
         assert_eq!(
             gone(&[100, 900, 200], 0, 30, limits(500, -1)),
             Some((1, 10, Age)),
-            "a younger one shields"
+            "an unexpired segment protects later segments"
         );
-        assert_eq!(gone(&[500, 900], 0, 20, limits(500, -1)), None, "exactly at the limit it stays");
-        assert_eq!(gone(&[100, 200], 0, 20, limits(500, -1)), Some((2, 20, Age)), "a silent topic empties");
+        assert_eq!(gone(&[500, 900], 0, 20, limits(500, -1)), None, "a segment exactly at the age limit is retained");
+        assert_eq!(gone(&[100, 200], 0, 20, limits(500, -1)), Some((2, 20, Age)), "an idle topic becomes empty");
         assert_eq!(gone(&[999, 999], 0, 20, limits(0, -1)), Some((2, 20, Age)));
-        assert_eq!(gone(&[100, 200], 0, 20, limits(-1, -1)), None, "-1 keeps for ever");
+        assert_eq!(gone(&[100, 200], 0, 20, limits(-1, -1)), None, "-1 retains forever");
     }
 
     #[test]
@@ -176,7 +185,7 @@ mod tests {
         use RetentionReason::Size;
         assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 300)), Some((2, 20, Size)));
         assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 301)), Some((1, 10, Size)), "never below the limit");
-        assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 0)), Some((5, 50, Size)), "even the active one");
+        assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 0)), Some((5, 50, Size)), "the active segment is deleted too");
         assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 500)), None);
     }
 
@@ -193,7 +202,7 @@ mod tests {
     fn what_lies_before_the_log_start_goes_whatever_the_policy() {
         use RetentionReason::{Age, LogStart, Size};
         let compacted = RetentionLimits::new(false, Some(1), Some(1));
-        assert_eq!(gone(&[100; 5], 25, 50, compacted), Some((2, 25, LogStart)), "25 stays the start");
+        assert_eq!(gone(&[100; 5], 25, 50, compacted), Some((2, 25, LogStart)), "the log start remains 25");
         assert_eq!(gone(&[100; 5], 9, 50, compacted), None);
         assert_eq!(gone(&[900; 5], 50, 50, compacted), Some((4, 50, LogStart)), "the active segment stays");
         assert_eq!(gone(&[900; 5], 10, 50, limits(-1, 200)), Some((3, 30, Size)), "both reasons add up");

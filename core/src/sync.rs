@@ -1,11 +1,13 @@
-//! Locks that do not poison, for the shells around the machines. No machine uses them.
+//! Non-poisoning locks for the shells that drive the state machines. The machines themselves use no locks.
 //!
-//! A panic ends the process, unless it was contained because it harms nothing else. Whoever takes the lock after a
-//! contained panic must go on, so these locks ignore the standard library's poison flag. The one lock that must notice a
-//! panic, that of a partition's cell, is in the broker.
+//! A panic terminates the process, unless it is caught because it cannot affect anything else. The next thread
+//! that takes the lock after a caught panic must be able to continue, so these locks ignore the standard
+//! library's poison flag. The only lock that must detect a panic protects a partition's cell, and is defined in
+//! the broker.
 //!
-//! They wrap the standard library's locks, because those of `parking_lot` are not `RefUnwindSafe`: the client and the
-//! test clusters would lose that trait, and programs that call `catch_unwind` would no longer compile.
+//! These types wrap the standard library's locks because `parking_lot`'s locks are not `RefUnwindSafe`. The
+//! client and the test clusters would lose that trait, and programs that call `catch_unwind` would no longer
+//! compile.
 
 use std::fmt;
 use std::sync::{self, PoisonError, TryLockError};
@@ -13,22 +15,22 @@ use std::time::Duration;
 
 pub use std::sync::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
-/// As [`std::sync::Mutex`], without poisoning.
+/// Like [`std::sync::Mutex`], but without poisoning.
 #[derive(Default)]
 pub struct Mutex<T>(sync::Mutex<T>);
 
 impl<T> Mutex<T> {
-    /// An unlocked mutex around `value`.
+    /// Creates an unlocked mutex that protects `value`.
     pub const fn new(value: T) -> Self {
         Self(sync::Mutex::new(value))
     }
 
-    /// Waits for the lock.
+    /// Acquires the mutex, blocking until it is available.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the lock if nobody holds it.
+    /// Acquires the mutex without blocking. Returns `None` if it is already locked.
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         match self.0.try_lock() {
             Ok(guard) => Some(guard),
@@ -37,7 +39,7 @@ impl<T> Mutex<T> {
         }
     }
 
-    /// Gives up the mutex for its value.
+    /// Consumes the mutex and returns the protected value.
     pub fn into_inner(self) -> T {
         self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
@@ -49,22 +51,22 @@ impl<T: fmt::Debug> fmt::Debug for Mutex<T> {
     }
 }
 
-/// As [`std::sync::RwLock`], without poisoning.
+/// Like [`std::sync::RwLock`], but without poisoning.
 #[derive(Default)]
 pub struct RwLock<T>(sync::RwLock<T>);
 
 impl<T> RwLock<T> {
-    /// An unlocked lock around `value`.
+    /// Creates an unlocked reader-writer lock that protects `value`.
     pub const fn new(value: T) -> Self {
         Self(sync::RwLock::new(value))
     }
 
-    /// Waits until nobody writes.
+    /// Acquires shared read access, blocking while a writer holds the lock.
     pub fn read(&self) -> RwLockReadGuard<'_, T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until nobody reads or writes.
+    /// Acquires exclusive write access, blocking while any reader or writer holds the lock.
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
@@ -76,28 +78,29 @@ impl<T: fmt::Debug> fmt::Debug for RwLock<T> {
     }
 }
 
-/// As [`std::sync::Condvar`], for the guards of a [`Mutex`].
+/// Like [`std::sync::Condvar`], but for the guards of the non-poisoning [`Mutex`].
 #[derive(Debug, Default)]
 pub struct Condvar(sync::Condvar);
 
 impl Condvar {
-    /// Releases the lock until somebody notifies. It may also return without a reason, so callers check their condition.
+    /// Releases the lock, blocks until notified, and reacquires the lock. Wake-ups can be spurious, so callers
+    /// must recheck their condition.
     pub fn wait<'a, T>(&self, guard: MutexGuard<'a, T>) -> MutexGuard<'a, T> {
         self.0.wait(guard).unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As [`Condvar::wait`], for `time` at most.
+    /// Like [`Condvar::wait`], but blocks for at most `timeout`.
     pub fn wait_timeout<'a, T>(&self, guard: MutexGuard<'a, T>, time: Duration) -> MutexGuard<'a, T> {
         let (guard, _timed_out) = self.0.wait_timeout(guard, time).unwrap_or_else(PoisonError::into_inner);
         guard
     }
 
-    /// Wakes one thread that waits.
+    /// Wakes one waiting thread.
     pub fn notify_one(&self) {
         self.0.notify_one();
     }
 
-    /// Wakes all threads that wait.
+    /// Wakes all waiting threads.
     pub fn notify_all(&self) {
         self.0.notify_all();
     }
@@ -124,7 +127,7 @@ mod tests {
         assert_eq!(mutex.try_lock().as_deref(), Some(&2));
 
         let held = Condvar::default().wait_timeout(mutex.lock(), Duration::ZERO);
-        assert!(mutex.try_lock().is_none(), "the wait gives the lock back to its caller");
+        assert!(mutex.try_lock().is_none(), "the wait reacquires the lock");
         drop(held);
         assert_eq!(mutex.into_inner(), 2);
     }

@@ -1,9 +1,9 @@
-//! Wording that messages share.
+//! Text formatting that error and log messages share.
 
-/// The most names that one message spells out.
+/// The maximum number of names that one message lists.
 const NAMES_MAX: usize = 10;
 
-/// The first few names, and how many more there are.
+/// Joins the first ten names with commas, and appends "and N more" if there are more.
 pub fn listed<T: AsRef<str>>(names: &[T]) -> String {
     let first = Vec::from_iter(names.iter().take(NAMES_MAX).map(AsRef::as_ref)).join(", ");
     match names.len().saturating_sub(NAMES_MAX) {

@@ -1,4 +1,5 @@
-//! The results of one step of a cell, for clients, followers and the node. The host delivers them without any lock.
+//! The results of one step of a partition's cell, for clients, followers and the node. The host delivers them
+//! after it has released the cell's lock.
 
 use std::fmt;
 
@@ -7,55 +8,58 @@ use crate::coordinator::{Answer, ReplayError};
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, Token};
 use crate::replica::{FetchPosition, IsrMember, Reply};
 
-/// A replica follows another leader, or stands elsewhere.
+/// A change of the leader that a replica follows, or of its fetch position. The host passes it to the fetchers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowChange {
-    /// The leader that it has left.
+    /// The leader that the replica has stopped following, if any.
     pub left: Option<BrokerId>,
-    /// The leader that it follows now, and from where.
+    /// The leader that the replica follows now, and its fetch position. `None` if the replica cannot fetch at
+    /// present.
     pub at: Option<(BrokerId, FetchPosition)>,
 }
 
-/// A leader's proposal of another ISR.
+/// A partition leader's proposal to the controller to change the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
-    /// The leadership that proposes.
+    /// The epoch of the leader that makes the proposal.
     pub leader_epoch: LeaderEpoch,
-    /// The registration to follow.
+    /// The partition epoch on which the proposal is based.
     pub partition_epoch: PartitionEpoch,
-    /// The whole new ISR.
+    /// All members of the proposed ISR.
     pub isr: Vec<IsrMember>,
 }
 
-/// Something for somebody, in the order of the step.
+/// One reply, wake-up, message or event that a partition's cell produced, and that the host must deliver.
 pub enum Delivery<W, L> {
-    /// An answer for a waiter.
+    /// The replica's reply to a waiter's request.
     Replied(W, Reply),
-    /// A waiter has news to read.
+    /// A waiter's watch has fired, because the partition has more to read.
     Woken(W),
-    /// A coordinator's answer, which knows its way.
+    /// A coordinator's reply, together with the callback that delivers it.
     Coordinated(Answer<L>),
     /// A message for the cell of another partition; see [`TxnMessage::route`].
     Transaction(Box<TxnMessage>),
-    /// A coordinator has something to tell the operator.
+    /// A coordinator's event, which the host logs for the operator.
     Event(Box<dyn fmt::Display + Send>),
-    /// A record of the log was not applied by any coordinator.
+    /// The coordinators could not replay a record of the log.
     ReplayFailed(ReplayError),
 }
 
-/// The results of one step.
+/// Everything that the host must deliver after one step of a partition's cell.
 pub struct Deliveries<W, L> {
-    /// Answers and news, in order.
+    /// The replies, wake-ups, messages and events to deliver, in the order produced.
     pub ready: Vec<Delivery<W, L>>,
-    /// Answers to a request that is still being handed in: its caller takes them.
+    /// Replies to requests that completed before a waiter was registered. The submitter collects them with
+    /// `take_immediate_reply`.
     pub(super) direct: Vec<(Token, Reply)>,
-    /// The ISR that the partition, as its leader, wants proposed to the controller.
+    /// An ISR change that the host must propose to the controller on behalf of this leader.
     pub isr: Option<IsrProposal>,
-    /// The change that the fetchers need to know.
+    /// A change of the followed leader or the fetch position, which the host must pass to the fetchers.
     pub following: Option<FollowChange>,
-    /// The log has failed in this step: the controller needs to know.
+    /// Whether the log failed in this step, which the host must report to the controller.
     pub has_failed: bool,
-    /// What has failed are records of it, which another replica has: the log is to be fetched anew.
+    /// Whether the log failed because of damaged records of which another replica has a copy, so that the log
+    /// must be replicated again.
     pub is_damaged: bool,
 }
 
@@ -93,7 +97,8 @@ impl<W, L> fmt::Debug for Delivery<W, L> {
 }
 
 impl<W, L> Deliveries<W, L> {
-    /// The answer to the request that was just handed in under `token`, if it is there.
+    /// Removes and returns the reply to the request that was just submitted with `token`. Returns `None` if the
+    /// request has not completed yet.
     pub fn take_direct(&mut self, token: Token) -> Option<Reply> {
         let at = self.direct.iter().position(|(of, _)| *of == token)?;
         Some(self.direct.swap_remove(at).1)

@@ -1,7 +1,9 @@
-//! A fetcher's cell: what its machine asks for, in that order, each answer with its batches.
+//! The cell of a replica fetcher, which queues the effects of the fetcher's state machine as tasks, in order,
+//! and attaches the fetched batches to each partition's result.
 //!
-//! The host hands inputs in, takes the tasks, and does them without the lock that it keeps the cell behind. One thread does
-//! tasks at a time, and the others leave theirs to it: fetches leave in the order of their numbers.
+//! The host passes inputs in, takes the tasks, and executes them after releasing the cell's lock. Only one
+//! thread drains the task queue at a time, and other threads leave their tasks to it, so that fetches are sent
+//! in sequence order.
 
 use crate::batch::StampedBatch;
 use crate::ids::BrokerId;
@@ -13,45 +15,45 @@ use crate::replica::{
 use crate::time::Now;
 use std::collections::VecDeque;
 
-/// Something to do for the machine. `P` holds the batches of one answer.
+/// An action that the host executes for a replica fetcher. `P` contains the fetched batches of one partition.
 #[derive(Debug)]
 pub enum FetcherTask<P> {
-    /// Send this to the leader.
+    /// Send this fetch to the leader.
     Send(ReplicaFetch),
-    /// An answer for its partition. The second part is there if the answer promises batches, and empty if the reply was
-    /// shorter than it said.
+    /// Deliver the leader's result to its partition. The second field is `None` if the result announces no
+    /// batches, and `Some(None)` if the announced batches are missing from the reply.
     Deliver(PartitionAnswer, Option<Option<P>>),
 }
 
-/// The machine of one leader's fetcher, with its tasks.
+/// The state machine that fetches from one leader, together with its queue of tasks for the host.
 #[derive(Debug)]
 pub struct FetcherCell<P> {
     machine: Fetcher,
     outbox: Outbox<FetcherEffect>,
     tasks: VecDeque<FetcherTask<P>>,
-    /// Somebody does the tasks.
+    /// Whether a thread is currently executing the queued tasks.
     has_turn: bool,
 }
 
 impl<P: Clone> FetcherCell<P> {
-    /// A fetcher that has asked for nothing yet.
+    /// Creates a cell with an empty task queue.
     pub fn new(machine: Fetcher) -> Self {
         Self { machine, outbox: Outbox::new(), tasks: VecDeque::new(), has_turn: false }
     }
 
-    /// The machine.
+    /// Returns the fetcher's state machine.
     pub const fn fetcher(&self) -> &Fetcher {
         &self.machine
     }
 
-    /// Hands an input in, with the batches of a reply. What the machine asks for then is noted in the same step, so that
-    /// whoever does it has them, too.
+    /// Passes an input to the state machine. `payload` contains the batches if the input is a reply. The
+    /// resulting tasks are queued with their batches in the same step, so that any thread can execute them.
     pub fn input(&mut self, now: Now, input: FetcherInput, payload: &[P]) {
         self.machine.handle(now, input, &mut self.outbox);
         self.note(payload);
     }
 
-    /// Lets the machine see whether a deadline has passed. Whether one has.
+    /// Runs the state machine's timeout if its deadline has passed. Returns whether it had passed.
     pub fn due(&mut self, now: Now) -> bool {
         let is_due = self.machine.next_timeout().is_some_and(|at| at <= now.mono);
         if is_due {
@@ -73,8 +75,10 @@ impl<P: Clone> FetcherCell<P> {
         self.machine.assert_invariants();
     }
 
-    /// The next tasks; none if there are none, or if another thread has its turn. `is_mine` tells whether it is the caller's,
-    /// and ends with the tasks.
+    /// Takes all queued tasks. Returns `None` if there are none, or if another thread is draining the queue.
+    ///
+    /// `is_drainer` tracks whether the caller is the draining thread. It starts as `false`, is set when tasks
+    /// are returned, and is cleared when the queue is empty.
     pub fn take_tasks(&mut self, is_mine: &mut bool) -> Option<VecDeque<FetcherTask<P>>> {
         if !*is_mine && self.has_turn {
             return None;
@@ -85,13 +89,14 @@ impl<P: Clone> FetcherCell<P> {
         is_mine.then_some(tasks)
     }
 
-    /// Gives the turn back although tasks may be left.
+    /// Lets another thread drain the task queue, even if tasks remain.
     pub const fn end_turn(&mut self) {
         self.has_turn = false;
     }
 }
 
-/// A leader's answer as the replica takes it, with its batches if it has some.
+/// Converts a leader's fetch result for one partition, with its batches if any, into the input for the
+/// follower's replica.
 pub fn replicated(leader: BrokerId, answer: &PartitionAnswer, batches: Vec<StampedBatch>) -> Replicated {
     let PartitionAnswer { leader_epoch, offset, last_epoch, .. } = *answer;
     let outcome = match answer.outcome {
@@ -103,7 +108,7 @@ pub fn replicated(leader: BrokerId, answer: &PartitionAnswer, batches: Vec<Stamp
             ReplicatedOutcome::OutOfRange { log_start, log_end }
         }
         FetchOutcome::InStore => ReplicatedOutcome::InStore,
-        FetchOutcome::Refused(_) => unreachable!("the fetcher delivers no refusal"),
+        FetchOutcome::Refused(_) => unreachable!("the fetcher never delivers a rejection"),
     };
     Replicated { leader, leader_epoch, offset, last_epoch, outcome }
 }
@@ -118,7 +123,7 @@ mod tests {
     use crate::time::{Instant, Timestamp};
     use std::time::Duration;
 
-    /// The connection's thread hands a reply in, and the fetcher's own is faster to look what is to be done.
+    /// The connection's thread passes a reply in, but the fetcher's thread takes the resulting task first.
     #[test]
     fn whoever_delivers_an_answer_has_its_batches() {
         let partition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
@@ -137,9 +142,9 @@ mod tests {
         let follow = PartitionChange::Follow { partition, position };
         cell.input(now, FetcherInput::Changed(vec![follow]), &[]);
         let mut is_first = false;
-        let tasks = cell.take_tasks(&mut is_first).expect("it fetches");
-        let Some(FetcherTask::Send(fetch)) = tasks.front() else { panic!("it fetches") };
-        assert!(cell.take_tasks(&mut is_first).is_none() && !is_first, "its turn is over");
+        let tasks = cell.take_tasks(&mut is_first).expect("a fetch is queued");
+        let Some(FetcherTask::Send(fetch)) = tasks.front() else { panic!("a fetch is queued") };
+        assert!(cell.take_tasks(&mut is_first).is_none() && !is_first, "the queue is drained");
 
         let outcome = FetchOutcome::Data { high_watermark: start, log_start: start, bytes: 5 };
         let answer =
@@ -153,19 +158,19 @@ mod tests {
         cell.input(now, FetcherInput::Reply(reply), &["batch"]);
 
         let (mut is_faster, mut is_other) = (false, false);
-        let tasks = cell.take_tasks(&mut is_faster).expect("there is an answer to deliver");
+        let tasks = cell.take_tasks(&mut is_faster).expect("there is a result to deliver");
         assert!(matches!(&tasks[0], FetcherTask::Deliver(_, Some(Some("batch")))));
         cell.input(now, FetcherInput::Changed(vec![PartitionChange::Moved { partition, position }]), &[]);
         assert!(
             cell.take_tasks(&mut is_other).is_none(),
-            "one thread at a time, so that fetches leave in order"
+            "only one thread drains, so that fetches are sent in order"
         );
         assert_eq!(
             cell.take_tasks(&mut is_faster).map(|tasks| tasks.len()),
             Some(1),
-            "it does what came meanwhile"
+            "the draining thread takes tasks that were queued meanwhile"
         );
         cell.end_turn();
-        assert!(!cell.has_turn, "the next one has its turn");
+        assert!(!cell.has_turn, "another thread may drain the queue");
     }
 }

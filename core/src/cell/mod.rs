@@ -1,25 +1,30 @@
-//! A partition's cell: all decisions for one partition of a node. Its lock, its files and its clients belong to a host.
+//! The cell of a partition, which makes all of a node's decisions for that partition. The host owns the cell's
+//! lock, its files and its client connections.
 //!
 //! ```text
 //!  input ──▶ Replica ──▶ effects, in order ──▶ Log ──▶ outcomes ──▶ Replica
-//!               │                    └──────▶ Deliveries: answers, wakes, what the node is to hear
-//!               └──▶ Coordinators (leadership, high watermark) ──▶ appends, answers
+//!               │                    └──────▶ deliveries: replies, wake-ups, events for the node
+//!               └──▶ Coordinators (leadership, high watermark) ──▶ appends, replies
 //! ```
 //!
-//! The host is the node, with files behind a lock, or the direct driver of the simulator, with a simulated log. It passes inputs
-//! in, calls [`Cell::run`], releases its lock, and then delivers the [`Deliveries`].
+//! The host is either the node, which stores the log in files and protects the cell with a lock, or the
+//! simulator's direct driver, which uses a simulated log. The host passes inputs to the cell, calls
+//! [`PartitionCell::run`], releases its lock, and then delivers the [`CellDeliveries`].
 //!
-//! The cell of the metadata log is in [`quorum`]; those of a leader's fetcher and of a follower's session are
-//! [`FetcherCell`] and [`SessionCell`]. A client's fetch has a [`FetchCell`], its session a [`FetchSessionCell`], and the fetch
-//! of a share group's member a [`ShareFetchCell`].
+//! The submodules define the other cells:
 //!
-//! What always holds:
+//! - [`quorum`] contains the cell of the metadata log.
+//! - [`FetcherCell`] fetches from one leader, and [`ReplicaSessionCell`] serves one follower.
+//! - [`FetchCell`] handles a client's fetch, and [`FetchSessionCell`] its fetch session.
+//! - [`ShareFetchCell`] handles the fetch of a share group member.
 //!
-//! - Storage effects are carried out in the order emitted.
-//! - While the log owes an outcome, everything behind it waits, answers included.
-//! - Coordinators lead exactly as long as the replica beside them.
-//! - A failed log is reported once.
-//! - The log of a deleted partition is left alone: its name may be another's by now.
+//! Invariants of a partition's cell:
+//!
+//! - Storage effects are executed in the order emitted.
+//! - While a log operation is pending, all later effects wait, including replies.
+//! - The coordinators are leaders exactly as long as the cell's replica is the leader.
+//! - A log failure is reported once.
+//! - The log of a deleted partition is never accessed, because a new partition may have reused its name.
 
 mod deliveries;
 mod fetch;
@@ -59,26 +64,29 @@ pub use share::{Claimed, ShareCell, ShareTask, ShareView, share_begins_at, share
 pub use share_fetch::{ShareAnswer, ShareAnswers, ShareFetchCell, ShareLeader, ShareWanted};
 pub use transactions::InTransaction;
 
-/// The most batches that a log is offered at once. Each takes two of the 1,024 buffers that Linux allows for one write.
+/// The maximum number of batches passed to the log in one append. Each batch uses two of the 1,024 buffers that
+/// Linux allows in one vectored write.
 const APPENDED_TOGETHER_MAX: usize = 256;
 
-/// The result of an operation on a log.
+/// The result of an operation on a partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogResult<T> {
     Done(T),
-    /// The log has failed. The host has logged why.
+    /// The log has failed. The host has already logged the cause.
     Failed,
-    /// The disk has not finished: pass the result to [`Cell::appended`].
+    /// The disk I/O is still in progress. When it completes, the host passes the result to
+    /// [`PartitionCell::handle_append_result`].
     Owed,
 }
 
-/// A partition's log, as its cell uses it.
+/// The storage operations that a partition's cell needs from its log. The host implements them.
 pub trait Log {
-    /// Appends the first batch, and as many of the others as the same write can take. Returns how many it took, and the
-    /// log's end behind them.
+    /// Appends the first batch, and as many of the following batches as fit into the same write. Returns the
+    /// number of batches accepted, and the log end offset after them.
     fn append(&mut self, now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>);
 
-    /// Cuts everything from `to` on. Returns the log's new end, and with `rebuilds_producers` the producers' state there.
+    /// Removes all records from offset `to` on. Returns the new log end offset and, if `rebuild_producers` is
+    /// set, the producer state at that offset.
     fn truncate(
         &mut self,
         now: Now,
@@ -87,29 +95,31 @@ pub trait Log {
         reason: CutReason,
     ) -> LogResult<(Offset, Option<Producers>)>;
 
-    /// Empties the log: it goes on at `at`.
+    /// Deletes all records, and restarts the empty log at offset `at`.
     fn start_over(&mut self, now: Now, at: Offset, reason: CutReason) -> LogResult<()>;
 
-    /// Drops what lies before `to`. Whether the new start would outlive a crash already; if not, the replica hears of it
-    /// by [`Input::LogStartKept`].
+    /// Advances the log start offset to `to`. Returns whether the new start is already durable. If it is not,
+    /// the host later sends [`Input::LogStartKept`] to the replica.
     fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> LogResult<bool>;
 
-    /// Begins to make the log durable, up to its end. The replica hears of it by [`Input::Flushed`].
+    /// Starts flushing the log up to its end. The host reports completion to the replica with
+    /// [`Input::Flushed`].
     fn flush(&mut self);
 }
 
-/// The waiter of a token.
+/// The requester that awaits the replica's reply or wake-up for a token.
 #[derive(Debug)]
 enum Waiting<W> {
-    /// A client or a follower, known to the host.
+    /// A client or follower, represented by the host's waiter type.
     Outside(W),
-    /// A coordinator that lives here.
+    /// A coordinator hosted in this cell, which awaits the result of its append.
     Own(OwnAppend),
-    /// The coordinator of a transaction, for its marker.
+    /// A transaction coordinator, which awaits the commit of the marker for this decision.
     Marker(Box<Decision>),
 }
 
-/// The role that the metadata give to a broker's replica of a partition.
+/// Returns the input that makes `broker`'s replica the leader or a follower, according to the partition's
+/// metadata.
 fn role_of(broker: BrokerId, state: &PartitionState) -> Input {
     let PartitionState { leader, leader_epoch, partition_epoch, .. } = *state;
     if leader != Some(broker) {
@@ -119,8 +129,10 @@ fn role_of(broker: BrokerId, state: &PartitionState) -> Input {
     Input::Lead(Leadership { leader_epoch, partition_epoch, replicas, isr, elr })
 }
 
-/// A replica, its coordinators, and their waiters. `W` is a waiter, and `L` is what the host lends to the functions that take a
-/// coordinator's answers.
+/// A partition's replica, the coordinators that it hosts, and the requesters that wait for them.
+///
+/// `W` is the host's waiter type. `L` is the context that the host passes to the callbacks that receive
+/// coordinator replies.
 #[derive(Debug)]
 pub struct Cell<W, L> {
     replica: Replica,
@@ -130,18 +142,18 @@ pub struct Cell<W, L> {
     queue: VecDeque<Effect>,
     waiting: SortedMap<Token, Waiting<W>>,
     token_last: Token,
-    /// The log owes an outcome.
+    /// Whether a log operation is in progress. No effect is executed until the host reports its result.
     is_owed: bool,
-    /// The earliest deadline that the host knows of.
+    /// The earliest deadline for which the host has set a timer.
     alarm: Alarm,
-    /// The leader and the position that the host knows of.
+    /// The followed leader and the fetch position that the cell last reported to the host.
     follows: (Option<BrokerId>, Option<FetchPosition>),
-    /// The log has failed, and the host knows.
+    /// Whether the cell has already reported the failure of its log to the host.
     is_failure_told: bool,
 }
 
 impl<W, L: 'static> Cell<W, L> {
-    /// A partition that has just been opened.
+    /// Creates the cell of a partition that has just been opened.
     pub fn new(replica: Replica, coordinators: Coordinators<L>) -> Self {
         Self {
             replica,
@@ -162,43 +174,46 @@ impl<W, L: 'static> Cell<W, L> {
         &self.replica
     }
 
-    /// The coordinators that live here.
+    /// Returns the coordinators that this partition hosts.
     pub const fn coordinators(&self) -> &Coordinators<L> {
         &self.coordinators
     }
 
-    /// The coordinators, to ask them or to hand their log in. [`Cell::run`] carries out what follows.
+    /// Returns the coordinators, so that the host can send them requests or load their log. Call
+    /// [`PartitionCell::run`] afterwards to execute the resulting effects.
     pub const fn coordinators_mut(&mut self) -> &mut Coordinators<L> {
         &mut self.coordinators
     }
 
-    /// Whether the log has failed.
+    /// Whether the replica is offline because its log has failed or is damaged.
     pub const fn has_failed(&self) -> bool {
         matches!(self.replica.role(), Role::Offline(Offline::Storage | Offline::Damaged))
     }
 
-    /// Whether records of the log are damaged, and another replica has them: the log is to be fetched anew.
+    /// Whether the log contains damaged records of which another replica has a copy, so that the log must be
+    /// replicated again.
     pub const fn is_damaged(&self) -> bool {
         matches!(self.replica.role(), Role::Offline(Offline::Damaged))
     }
 
-    /// A new token, without a waiter.
+    /// Allocates a new token, for which no waiter is registered yet.
     pub const fn token(&mut self) -> Token {
         self.token_last.0 += 1;
         self.token_last
     }
 
-    /// Remembers the waiter of a token.
+    /// Registers `waiter` to receive the reply or wake-up for `token`.
     pub fn wait(&mut self, token: Token, waiter: W) {
         self.remember(token, Waiting::Outside(waiter));
     }
 
     fn remember(&mut self, token: Token, waiting: Waiting<W>) {
         let before = self.waiting.insert(token, waiting);
-        assert!(before.is_none(), "a token names one waiter");
+        assert!(before.is_none(), "a token has at most one waiter");
     }
 
-    /// How many wait for an answer, and how many for news: `is_watch` tells them apart.
+    /// Returns the number of waiters that await a reply, and the number of watches. `is_watch` identifies the
+    /// watches among the host's waiters.
     pub fn waiting(&self, is_watch: impl Fn(&W) -> bool) -> (usize, usize) {
         let is_watch =
             |waiting: &&Waiting<W>| matches!(waiting, Waiting::Outside(waiter) if is_watch(waiter));
@@ -206,15 +221,15 @@ impl<W, L: 'static> Cell<W, L> {
         (self.waiting.len() - watching + self.coordinators.waiting(), watching)
     }
 
-    /// Hands one input to the replica, and lets the coordinators hear whether that leads. [`Cell::run`] carries out what
-    /// follows.
+    /// Passes one input to the replica, and updates the coordinators with the replica's leadership. Call
+    /// [`PartitionCell::run`] afterwards to execute the resulting effects.
     pub fn input(&mut self, now: Now, input: Input) {
         self.replica.handle(now, input, &mut self.outbox);
         self.coordinators.see_leadership(now, self.replica.leader_epoch());
     }
 
-    /// Takes the role that the metadata give this replica, or a change of its ISR. `inactive` are replicas that may not be in an
-    /// ISR, which only a leader needs to know.
+    /// Applies the partition's metadata to the replica: its role as leader or follower, or a changed ISR.
+    /// `inactive` returns the replicas that are ineligible for the ISR, and is called only on the leader.
     pub fn take_role(
         &mut self,
         now: Now,
@@ -231,7 +246,7 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// The waiter of this token has gone.
+    /// Cancels the request or watch of `token`. Returns its waiter if the host had registered one.
     pub fn forget(&mut self, now: Now, token: Token) -> Option<W> {
         let waiting = self.waiting.remove(&token);
         self.input(now, Input::Forget { token });
@@ -241,7 +256,7 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// The partition ends: its topic was deleted, or the node stops.
+    /// Gives up leadership of the partition, because its topic was deleted or the node is stopping.
     pub fn resign(&mut self, now: Now) {
         if let Some(epoch) = self.replica.leader_epoch() {
             let partition_epoch = PartitionEpoch(i32::MAX);
@@ -249,17 +264,18 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// The deadline `at` has passed; stale ones do nothing. Producers, offsets and transactional ids expire by `ageing_time`
-    /// ([`crate::ageing`]).
+    /// Handles the timer that the host set for `deadline`. Stale timers have no effect. Producers, offsets and
+    /// transactional ids expire by `ageing_time` (see [`crate::ageing`]).
     pub fn due(&mut self, now: Now, ageing_time: Timestamp, at: Instant) {
         self.alarm.fired(at);
-        // The replica stamps nothing at a deadline.
+        // The replica creates no timestamps on a timeout, so the ageing time can replace the wall clock.
         self.replica.handle_timeout(Now { wall: ageing_time, ..now }, &mut self.outbox);
         self.coordinators.handle_timeout(now, ageing_time);
         self.verifications_due(now);
     }
 
-    /// The next deadline, if the host does not know of it or an earlier one yet.
+    /// Returns the next deadline for which the host must set a timer. Returns `None` if there is no deadline,
+    /// or if a timer is already set for it or for an earlier time.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
         let deadlines =
             [self.replica.next_timeout(), self.coordinators.next_timeout(), self.verifications.due_at];
@@ -267,7 +283,8 @@ impl<W, L: 'static> Cell<W, L> {
         self.alarm.arm(next)
     }
 
-    /// The outcome of an append: of one that the log owed, too.
+    /// Passes the result of an append to the replica. The host also calls this when an append that returned
+    /// [`LogResult::Pending`] completes.
     pub fn appended(&mut self, now: Now, outcome: LogResult<Offset>) {
         let outcome = self.settled(outcome);
         if let Some(end) = outcome {
@@ -275,7 +292,8 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// What is known of an outcome: nothing yet if the log owes it, then no end if it has failed.
+    /// Records whether a log operation is still pending. Returns `None` if it is pending, `Some(None)` if it
+    /// failed, and `Some(Some(value))` if it succeeded.
     fn settled<T>(&mut self, outcome: LogResult<T>) -> Option<Option<T>> {
         self.is_owed = matches!(outcome, LogResult::Owed);
         match outcome {
@@ -285,7 +303,8 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// Carries out effects until there are none, or until the log owes an outcome.
+    /// Executes effects until none remain or a log operation is pending, and collects their results in
+    /// `deliveries`.
     pub fn run(&mut self, now: Now, log: &mut impl Log, deliveries: &mut Deliveries<W, L>) {
         deliveries.ready.extend(
             self.verifications.unsent.drain(..).map(|message| Delivery::Transaction(Box::new(message))),
@@ -316,7 +335,8 @@ impl<W, L: 'static> Cell<W, L> {
         match effect {
             Effect::Append(batch) => self.append(now, batch, log),
             Effect::AdvanceLogStart { to } => {
-                // A mirror follows its source's start as a follower does: nobody else would make it durable.
+                // A mirror partition's leader copies the source's log start, so it must persist the start as a
+                // follower does: nothing else would.
                 let is_leader = matches!(self.replica.role(), Role::Leader(_)) && !self.replica.is_copying();
                 let outcome = log.advance_start(now, to, is_leader);
                 match self.settled(outcome) {
@@ -350,7 +370,8 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// Appends a batch together with those that are queued right behind it: one long write costs less than several short ones.
+    /// Appends `first` together with the batches queued directly after it, because one large write is cheaper
+    /// than several small ones.
     fn append(&mut self, now: Now, first: StampedBatch, log: &mut impl Log) {
         if !matches!(self.queue.front(), Some(Effect::Append(_))) {
             let (_, outcome) = log.append(now, &[first]);
@@ -364,7 +385,7 @@ impl<W, L: 'static> Cell<W, L> {
             batches.push(next);
         }
         let (taken, outcome) = log.append(now, &batches);
-        assert!((1..=batches.len()).contains(&taken), "a log takes at least the first batch");
+        assert!((1..=batches.len()).contains(&taken), "a log accepts at least the first batch");
         for left in batches.drain(taken..).rev() {
             self.queue.push_front(Effect::Append(left));
         }
@@ -388,7 +409,7 @@ impl<W, L: 'static> Cell<W, L> {
                 self.coordinators.appended(now, append, result);
             }
             (Some(Waiting::Own(_)), Reply::RecordsDeleted(_)) => {
-                panic!("a coordinator's append is answered as a produce")
+                panic!("a coordinator's append must receive a produce reply")
             }
             (Some(Waiting::Marker(decision)), reply) => {
                 let marked = TxnMessage::Marked(*decision, self.replica.partition());
@@ -398,7 +419,7 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// Carries out what the coordinators ask for next. Whether they asked for something.
+    /// Executes the next effect of the coordinators. Returns `false` if they had none.
     fn run_coordinators(&mut self, now: Now, deliveries: &mut Deliveries<W, L>) -> bool {
         let Some(asked) = self.coordinators.next(now, self.replica.high_watermark()) else { return false };
         match asked {
@@ -421,7 +442,8 @@ impl<W, L: 'static> Cell<W, L> {
         true
     }
 
-    /// Notes whom the replica follows and from where, if that has changed.
+    /// Adds a [`FollowChange`] to `deliveries` if the replica's leader or fetch position has changed since the
+    /// last report.
     fn note_following(&mut self, deliveries: &mut Deliveries<W, L>) {
         let Role::Follower(follower) = self.replica.role() else {
             if let Some(left) = self.follows.0.take() {
@@ -431,7 +453,7 @@ impl<W, L: 'static> Cell<W, L> {
             return;
         };
         if self.replica.waits_to_follow() {
-            // The fetcher has to hear of the next position, even if that is the same.
+            // The fetcher needs the next position, even if it equals the previous one.
             self.follows.1 = None;
         }
         let position = self.replica.fetch_position();
@@ -444,7 +466,7 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// Panics if the machines contradict themselves or each other.
+    /// Panics if the replica or the coordinators violate an invariant, or disagree about the leadership.
     pub fn assert_invariants(&self) {
         self.replica.assert_invariants();
         self.coordinators.assert_invariants(self.replica.leader_epoch());

@@ -1,21 +1,22 @@
-//! The quorum's cell: the machine of the metadata log, the controller that plans on that log, and those who wait for a
-//! commit.
+//! The cell of the metadata log: the quorum's state machine, the controller that plans changes on that log, and
+//! the requesters that wait for a commit.
 //!
 //! ```text
-//!  plan ──▶ Controller ──▶ Quorum ──▶ MetadataLog, peers ──▶ Committed ──▶ Controller ──▶ After: image, answers
+//!  plan ──▶ Controller ──▶ Quorum ──▶ MetadataLog, peers ──▶ Committed ──▶ Controller ──▶ QuorumStepOutput
 //! ```
 //!
-//! Every node has one. On the leader it plans; on the others it follows, and what is committed reaches them in the same
-//! way. The host is the node or the direct driver of the simulator, as with a partition's [`Cell`](super::Cell).
+//! Every node has one such cell. Only the quorum leader plans changes. The other nodes follow, and apply
+//! committed records through the same code path. As for a partition's [`PartitionCell`](super::PartitionCell),
+//! the host is the node or the simulator's direct driver.
 //!
-//! What always holds:
+//! Invariants:
 //!
-//! - Storage effects are carried out in the order emitted. Behind an append whose outcome the disk owes they wait.
-//! - A leader plans on all that its log holds, committed or not.
-//! - An answer leaves once its records, and all that they were planned on, are committed (CQ-11), or once this node has
-//!   ceased to lead: then nobody knows what becomes of them.
-//! - What is committed and cannot be read ends the node: a standby that went on without it would lead with incomplete
-//!   state one day (CQ-08).
+//! - Storage effects are executed in the order emitted, and wait while an earlier append is pending.
+//! - A leader plans against its entire log, including uncommitted records.
+//! - A reply is released once its records, and all records that they were planned against, are committed
+//!   (CQ-11). If the node loses leadership first, the reply is an error and the outcome is unknown.
+//! - An unreadable committed record halts the node. A standby that skipped the record could later lead with
+//!   incomplete state (CQ-08).
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -37,21 +38,22 @@ use crate::quorum::{
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Now;
 
-/// The token of a change of voters that the cell has begun itself. Those of operators follow it.
+/// The token of voter changes that the cell starts itself, which have no waiter. Operators' changes use higher
+/// tokens.
 const NOBODY_WAITS: Token = Token(0);
 
-/// This node is not the active controller, or ceased to be before what was planned was committed. Whether it will be
-/// is not known then: who retries must be able to find it done.
+/// This node is not the active controller, or lost that role before the planned records were committed. In the
+/// second case the records may still be committed, so a retry must tolerate finding the change already applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this node is not the active controller")]
 pub struct NotController;
 
-/// Something in the metadata log that cannot be understood.
+/// An error in decoding a batch or record of the metadata log.
 #[derive(Debug)]
 pub enum Unreadable {
-    /// A batch does not read.
+    /// A batch cannot be parsed.
     Batch(BatchError),
-    /// The record at this offset does not decode.
+    /// The record at this offset cannot be decoded.
     Record(Offset, RecordError),
 }
 
@@ -64,67 +66,72 @@ impl fmt::Display for Unreadable {
     }
 }
 
-/// The metadata log and its snapshots, as the cell uses them. An error ends the node: nothing else says what it holds.
+/// The storage operations that the quorum's cell needs for the metadata log and its snapshots. Any error halts
+/// the node, because it has no other source for its metadata.
 pub trait MetadataLog {
-    /// Why it fails.
+    /// The error of a failed operation on the metadata log.
     type Error: fmt::Display + From<Unreadable>;
 
-    /// Whether the disk owes the outcome of an append.
+    /// Whether an append is still waiting for the disk.
     fn is_busy(&self) -> bool;
 
-    /// The end of all that was appended.
+    /// Returns the log end offset, which follows the last appended record.
     fn end(&self) -> Offset;
 
-    /// Appends a batch.
+    /// Appends a batch to the metadata log.
     fn append(&mut self, now: Now, batch: &LogBatch) -> Result<(), Self::Error>;
 
-    /// Cuts everything from a batch boundary on.
+    /// Removes all records from offset `to` on, which must be a batch boundary.
     fn truncate(&mut self, now: Now, to: Offset) -> Result<(), Self::Error>;
 
-    /// Empties the log, which begins at a snapshot now.
+    /// Deletes all records, and restarts the empty log at the end of `snapshot`.
     fn begin_at(&mut self, now: Now, snapshot: SnapshotId) -> Result<(), Self::Error>;
 
-    /// Drops what a snapshot holds.
+    /// Advances the log start to the end of `snapshot`, discarding the records that the snapshot covers.
     fn advance_start(&mut self, now: Now, snapshot: SnapshotId) -> Result<(), Self::Error>;
 
-    /// Writes a piece of a snapshot that is being fetched; at 0 it begins anew.
+    /// Writes a chunk of a snapshot that is being downloaded. Position 0 restarts the download.
     fn write_piece(&mut self, id: SnapshotId, position: u64, bytes: &Bytes) -> Result<(), Self::Error>;
 
-    /// Reads a piece of a snapshot, and the size of the whole; nothing if there is no such snapshot any more.
+    /// Reads the chunk of a snapshot at byte `position`. Returns the snapshot's total size and the chunk, or
+    /// `None` if the snapshot no longer exists.
     fn read_piece(&self, id: SnapshotId, position: u64) -> Option<(u64, Bytes)>;
 
-    /// Reads whole batches that begin before `until`, the first one however large it is.
+    /// Reads complete batches from `from` that start before `until`. The first batch is returned regardless of
+    /// its size.
     fn read(&self, from: Offset, until: Offset) -> Result<Vec<LogBatch>, Self::Error>;
 }
 
-/// The results of one step. The host delivers them without any lock.
+/// The results of one step of the quorum's cell, which the host acts on without holding the cell's lock. `T` is
+/// a waiter for a plan, and `V` a waiter for a voter change.
 #[derive(Debug)]
 pub struct After<T, V> {
-    /// Messages to peers, each with its payload.
+    /// The messages to send to peers, each with its payload.
     pub messages: Vec<(BrokerId, Message, Vec<Bytes>)>,
-    /// What was committed, to be carried out in this order.
+    /// The newly committed metadata changes, which the host must apply in this order.
     pub committed: Vec<Committed>,
-    /// How far the log is committed, if that is news.
+    /// The new high watermark of the metadata log, if it advanced in this step.
     pub through: Option<Offset>,
-    /// Answers to plans, to be given once `committed` is carried out; with the offset that they rest on.
+    /// The replies to submitted plans that the host sends after it has applied `committed`. A successful reply
+    /// contains the log offset on which it depends.
     pub ready: Vec<(T, Result<Offset, NotController>)>,
-    /// Answers that need not wait for that.
+    /// The replies to submitted plans that the host can send without first applying `committed`.
     pub answered: Vec<(T, Result<Offset, NotController>)>,
-    /// Answers to changes of voters.
+    /// The results of voter changes, each with its waiter.
     pub voter_answers: Vec<(V, Result<(), VoterChangeError>)>,
-    /// What an operator should read.
+    /// The quorum events that the host logs for the operator.
     pub events: Vec<Event>,
-    /// This node has just become the active controller.
+    /// Whether this node became the active controller in this step.
     pub is_elected: bool,
-    /// The log is to be flushed; [`Input::Flushed`] tells how far.
+    /// Whether the host must flush the log, and then report the flushed offset with [`Input::Flushed`].
     pub wants_flush: bool,
-    /// To be stored; [`Input::VoteStored`] tells when.
+    /// A vote record that the host must persist, and then confirm with [`Input::VoteStored`].
     pub vote: Option<VoteRecord>,
-    /// A snapshot was fetched, and is to be loaded; [`QuorumCell::installed`] tells what it holds.
+    /// A downloaded snapshot that the host must load, and then pass to [`QuorumCell::handle_snapshot_loaded`].
     pub install: Option<SnapshotId>,
-    /// Files of the log's beginning can go.
+    /// Whether the log start has advanced, so that the host can delete the files before it.
     pub has_new_start: bool,
-    /// The node is to end, and why.
+    /// The reason why the node must halt, if a fatal error occurred.
     pub halt: Option<String>,
 }
 
@@ -148,39 +155,40 @@ impl<T, V> Default for After<T, V> {
     }
 }
 
-/// A snapshot to write.
+/// The contents of a metadata snapshot that the host must write to disk.
 #[derive(Debug)]
 pub struct Taking {
-    /// Its name.
+    /// The snapshot's end offset and epoch, which identify it.
     pub id: SnapshotId,
-    /// The metadata at its end.
+    /// The metadata image at the snapshot's end offset.
     pub image: Arc<MetadataImage>,
-    /// The voters at its end.
+    /// The voter set at the snapshot's end offset.
     pub voters: VoterSet,
 }
 
-/// Quorum and controller of one node. `T` is who waits for a plan, `V` who waits for a change of voters.
+/// One node's quorum state machine and controller. `T` is the host's waiter for a plan, and `V` its waiter for
+/// a voter change.
 #[derive(Debug)]
 pub struct QuorumCell<T, V> {
     quorum: Quorum,
     controller: Controller,
     outbox: Outbox<Effect>,
-    /// Storage effects behind an append whose outcome the disk still owes.
+    /// The storage effects that wait for a pending append to complete.
     queued: VecDeque<Effect>,
-    /// Each with the log end that must be committed first.
+    /// The waiters for submitted plans, each with the log end offset that must be committed before its reply.
     waiting: VecDeque<(Offset, T)>,
     changes: SortedMap<Token, V>,
     token_last: Token,
-    /// A snapshot that was fetched and waits for the machine to take it.
+    /// A downloaded and loaded snapshot that the quorum state machine is about to install.
     loaded: Option<(SnapshotId, MetadataImage)>,
-    /// Peers whose connection was reset, and that did not answer since.
+    /// The peers whose connection was reset and has not been re-established.
     reset: SortedSet<BrokerId>,
     was_leading: bool,
     was_active: bool,
 }
 
 impl<T, V> QuorumCell<T, V> {
-    /// The cell of a node that has just begun. `image` is the metadata where its log begins.
+    /// Creates the cell of a node that has just started. `image` is the metadata at the start of its log.
     pub fn new(quorum: Quorum, image: MetadataImage) -> Self {
         Self {
             quorum,
@@ -197,22 +205,23 @@ impl<T, V> QuorumCell<T, V> {
         }
     }
 
-    /// Takes what is known to be committed from the log.
+    /// Replays the log up to `committed`, the offset that is known to be committed, into the controller at
+    /// startup.
     ///
     /// # Errors
-    /// The log fails.
+    /// Fails if the log cannot be read or decoded.
     pub fn recover<L: MetadataLog>(&mut self, log: &L, committed: Offset) -> Result<(), L::Error> {
         self.catch_up(log, committed)?;
         self.controller.committed(committed);
         Ok(())
     }
 
-    /// The quorum's machine.
+    /// Returns the quorum's state machine.
     pub const fn quorum(&self) -> &Quorum {
         &self.quorum
     }
 
-    /// The metadata, committed and planned.
+    /// Returns the controller, which holds the committed and the planned metadata.
     pub const fn controller(&self) -> &Controller {
         &self.controller
     }
@@ -222,12 +231,12 @@ impl<T, V> QuorumCell<T, V> {
         matches!(self.quorum.role(), Role::Leader(_))
     }
 
-    /// How many wait for a commit.
+    /// Returns the number of plans and voter changes that wait for a commit.
     pub fn waiting(&self) -> usize {
         self.waiting.len() + self.changes.len()
     }
 
-    /// Hands an input to the machine and carries out what follows.
+    /// Passes an input to the quorum's state machine, and executes the resulting effects.
     pub fn step(&mut self, now: Now, log: &mut impl MetadataLog, input: Input) -> After<T, V> {
         if let Input::Received { from, message: Message::Fetch(_), .. } = &input {
             self.return_vote(now, *from);
@@ -236,8 +245,8 @@ impl<T, V> QuorumCell<T, V> {
         self.carry_out(now, log)
     }
 
-    /// Takes the next step by which a node with a new disk gets its vote back. The quorum refuses a change of voters while
-    /// another is under way, and the next fetch tries again.
+    /// Takes the next step towards making a node with a replaced disk a voter again. The quorum rejects a voter
+    /// change while another is in progress; the node's next fetch then retries.
     fn return_vote(&mut self, now: Now, from: ReplicaKey) {
         // The controller has not counted the offsets of queued control batches yet.
         if !self.quorum.is_active() || !self.queued.is_empty() {
@@ -257,13 +266,14 @@ impl<T, V> QuorumCell<T, V> {
         self.quorum.handle(now, input, &mut self.outbox);
     }
 
-    /// A deadline of the machine has passed.
+    /// Handles an expired deadline of the quorum's state machine.
     pub fn due(&mut self, now: Now, log: &mut impl MetadataLog) -> After<T, V> {
         self.quorum.handle_timeout(now, &mut self.outbox);
         self.carry_out(now, log)
     }
 
-    /// Appends what was planned, if this node still is the active controller; `then` is told what becomes of it.
+    /// Appends the records of a plan, if this node is still the active controller. The output of this or a
+    /// later step returns `waiter` together with the outcome.
     pub fn submit(
         &mut self,
         now: Now,
@@ -276,7 +286,7 @@ impl<T, V> QuorumCell<T, V> {
             after.answered.push((then, Err(NotController)));
             return after;
         }
-        // An answer without records of its own rests on those before it: on some that are not committed, perhaps.
+        // A reply without records of its own still depends on earlier records, which may be uncommitted.
         let end = self.quorum.log_end().plus(records.len() as i64);
         if !records.is_empty() {
             self.waiting.push_back((end, then));
@@ -292,7 +302,8 @@ impl<T, V> QuorumCell<T, V> {
         after
     }
 
-    /// Appends what was planned; the log end behind it.
+    /// Appends the records of a plan without registering a waiter. Returns the log end offset after the
+    /// records, and the step's output.
     pub fn propose(
         &mut self,
         now: Now,
@@ -314,19 +325,20 @@ impl<T, V> QuorumCell<T, V> {
         end
     }
 
-    /// Remembers who waits for a change of voters.
+    /// Registers a waiter for a voter change, and returns the token to use in the change's input.
     pub fn wait_for_voters(&mut self, then: V) -> Token {
         self.token_last.0 += 1;
         self.changes.insert(self.token_last, then);
         self.token_last
     }
 
-    /// The connection to a peer was reset.
+    /// Records that the connection to `peer` was reset.
     pub fn link_reset(&mut self, peer: BrokerId) {
         self.reset.insert(peer);
     }
 
-    /// A peer's machine refuses connections: its process is dead, if there was one before.
+    /// Handles a refused connection to `peer`. If an earlier connection was reset, the peer's process has died,
+    /// and the quorum is notified that the link is down.
     pub fn link_refused(&mut self, now: Now, log: &mut impl MetadataLog, peer: BrokerId) -> After<T, V> {
         match self.reset.remove(&peer) {
             true => self.step(now, log, Input::LinkDown(peer)),
@@ -334,13 +346,14 @@ impl<T, V> QuorumCell<T, V> {
         }
     }
 
-    /// A connection to a peer stands.
+    /// Notifies the quorum that a connection to `peer` is established.
     pub fn link_up(&mut self, now: Now, log: &mut impl MetadataLog, peer: BrokerId) -> After<T, V> {
         self.reset.remove(&peer);
         self.step(now, log, Input::LinkUp(peer))
     }
 
-    /// A snapshot that was fetched is loaded, with the voters that it holds; `None` if it is damaged.
+    /// Installs a downloaded snapshot that the host has loaded. `loaded` contains its metadata image and voter
+    /// set, or is `None` if the snapshot is damaged.
     pub fn installed(
         &mut self,
         now: Now,
@@ -355,15 +368,16 @@ impl<T, V> QuorumCell<T, V> {
         after
     }
 
-    /// Whether something is committed that the newest snapshot does not hold, and the quorum knows that it is: a node
-    /// that has just started remembers more than it has heard.
+    /// Whether the metadata image is ahead of the newest snapshot, and the quorum's high watermark covers the
+    /// image. Directly after startup, the recovered image can be ahead of the high watermark.
     pub fn has_news(&self) -> bool {
         let newest = self.quorum.snapshot().unwrap_or(self.quorum.log_start());
         let offset = self.controller.image().offset();
         offset > newest.end && offset <= self.quorum.high_watermark()
     }
 
-    /// The snapshot that can be taken now, given that there is news; [`Input::SnapshotTaken`] tells when it is there.
+    /// Returns the contents of a new snapshot. Call it only if [`QuorumCell::can_take_snapshot`] is true, and
+    /// send [`Input::SnapshotTaken`] once the snapshot is written.
     pub fn taking(&self) -> Taking {
         let image = self.controller.image().clone();
         let end = image.offset();
@@ -435,7 +449,8 @@ impl<T, V> QuorumCell<T, V> {
         }
     }
 
-    /// Carries out storage effects in the order emitted, up to one that the disk has not finished.
+    /// Executes queued storage effects in the order emitted, until the queue is empty or the log is waiting for
+    /// the disk.
     fn store_queued<L: MetadataLog>(&mut self, now: Now, log: &mut L, after: &mut After<T, V>) {
         while !log.is_busy()
             && let Some(effect) = self.queued.pop_front()
@@ -455,7 +470,7 @@ impl<T, V> QuorumCell<T, V> {
         match effect {
             Effect::Append(batch) => {
                 if self.is_leading() && batch.header.attributes.is_control() {
-                    // The quorum's own records take offsets between those of the controller.
+                    // The quorum's control records occupy offsets between the controller's records.
                     self.controller.passed(records_in(&batch));
                 }
                 log.append(now, &batch)?;
@@ -464,8 +479,8 @@ impl<T, V> QuorumCell<T, V> {
             Effect::Reset(id) => {
                 log.begin_at(now, id)?;
                 let (loaded, image) =
-                    self.loaded.take().expect("a snapshot is loaded before the log begins at it");
-                assert_eq!(loaded, id, "the snapshot that was loaded is the one the machine takes");
+                    self.loaded.take().expect("a snapshot is loaded before the log is reset to it");
+                assert_eq!(loaded, id, "the machine installs the loaded snapshot");
                 after.committed.push(self.controller.restore(image));
                 after.has_new_start = true;
             }
@@ -475,12 +490,12 @@ impl<T, V> QuorumCell<T, V> {
             }
             Effect::WriteSnapshot { id, position, bytes } => log.write_piece(id, position, &bytes)?,
             Effect::InstallSnapshot(id) => after.install = Some(id),
-            other => unreachable!("{other:?} is no storage effect"),
+            other => unreachable!("{other:?} is not a storage effect"),
         }
         Ok(())
     }
 
-    /// Lets the controller's state see the log up to `end`.
+    /// Replays the log into the controller's latest state, up to offset `end`.
     fn catch_up<L: MetadataLog>(&mut self, log: &L, end: Offset) -> Result<(), L::Error> {
         while self.controller.latest().offset() < end {
             let batches = log.read(self.controller.latest().offset(), end)?;
@@ -523,10 +538,10 @@ fn records_in(batch: &LogBatch) -> i64 {
     i64::from(batch.header.last_offset_delta) + 1
 }
 
-/// The controller's records in a batch of the metadata log.
+/// Decodes the controller's records from a batch of the metadata log.
 ///
 /// # Errors
-/// The batch or one of its records cannot be read.
+/// Fails if the batch or one of its records cannot be decoded.
 pub fn records_of(batch: &LogBatch) -> Result<Vec<Record>, Unreadable> {
     let mut records = Vec::new();
     for record in batch::records(&batch.bytes).map_err(Unreadable::Batch)? {

@@ -1,4 +1,5 @@
-//! A partition's part in replication: as a leader it serves followers, as a follower it takes what its leader answers.
+//! The replication methods of a partition's cell: a leader serves followers' fetches, and a follower applies
+//! its leader's replies.
 
 use super::{Cell, Deliveries, FollowChange, Log};
 use crate::error_code::ErrorCode;
@@ -9,44 +10,46 @@ use crate::replica::{
 };
 use crate::time::Now;
 
-/// What a leader has for a follower. `B` tells where batches lie, `W` is what removes a watch.
+/// The result of a leader's read of one partition for a follower. `B` locates the batches, and `W` is the
+/// handle that removes a watch.
 #[derive(Debug)]
 pub struct Served<B, W = Token> {
-    /// The answer.
+    /// The partition's fetch result, to be sent to the follower.
     pub outcome: FetchOutcome,
-    /// Where its batches lie.
+    /// The location of the batches to send.
     pub batches: B,
-    /// There are batches, for which the reply has no room.
+    /// Whether batches are available, but none fitted into the reply's size limit.
     pub is_cut: bool,
-    /// The watch that was set, as there was nothing to read.
+    /// The watch that was registered because there was nothing to read.
     pub watch: Option<W>,
 }
 
 impl<B: Default, W> Served<B, W> {
-    /// Nothing but an error.
+    /// Creates a result that contains only the error `code`.
     pub fn refused(code: ErrorCode) -> Self {
         Self::only(FetchOutcome::refused(code))
     }
 
-    /// Nothing but an answer.
+    /// Creates a result without batches and without a watch.
     fn only(outcome: FetchOutcome) -> Self {
         Self { outcome, batches: B::default(), is_cut: false, watch: None }
     }
 }
 
-/// What became of a leader's answer.
+/// The state of a follower's replica after it has handled a fetch result from its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivered {
-    /// Where the replica stands now, and whom it follows.
+    /// The replica follows this leader, and fetches next from this position.
     At(BrokerId, FetchPosition),
-    /// The replica follows nobody, or its disk is still busy. Its fetcher hears of it later.
+    /// The replica has no leader, or is still waiting for its disk. It reports its position to the fetcher
+    /// later.
     Later,
-    /// The batches do not fit; why.
+    /// The replica rejected the fetched batches, for the given reason.
     Misfit(&'static str),
 }
 
 impl Delivered {
-    /// What the fetcher from `leader` is to know of it.
+    /// Converts this outcome into the update for the fetcher that fetches from `leader`.
     pub fn change(self, partition: TopicPartition, leader: BrokerId) -> PartitionChange {
         match self {
             Self::At(followed, position) if followed == leader => {
@@ -59,8 +62,11 @@ impl Delivered {
 }
 
 impl<W, L: 'static> Cell<W, L> {
-    /// Serves a follower: notes its progress if the fetch is new, then has `read` plan what lies between two offsets, with
-    /// the number of bytes. If there is nothing to read, `watch` waits until there is. [`Cell::run`] carries out what follows.
+    /// Serves a follower's fetch from this partition.
+    ///
+    /// Records the follower's progress if `is_new` is set. Then calls `read`, which plans a read between two
+    /// offsets and returns its location and size in bytes. If nothing was read, registers `watch` to fire when
+    /// there is more. Call `run` afterwards to execute the resulting effects.
     pub fn serve_follower<B: Default>(
         &mut self,
         now: Now,
@@ -94,7 +100,7 @@ impl<W, L: 'static> Cell<W, L> {
         Served { outcome, batches, is_cut: bytes == 0 && bounds.end > from, watch }
     }
 
-    /// Takes what the leader answered to this replica's fetch, and carries out what follows.
+    /// Applies the leader's result for this follower's fetch, and executes the resulting effects.
     pub fn replicate(
         &mut self,
         now: Now,
@@ -107,7 +113,8 @@ impl<W, L: 'static> Cell<W, L> {
         let checked = self.replica.check_replicated(&replicated);
         self.input(now, Input::Replicate(replicated));
         self.run(now, log, deliveries);
-        // The position is the answer; only a leader that was left is news to others.
+        // The return value carries the new position. The host needs a separate report only if the replica has
+        // left a leader.
         deliveries.following.take_if(|FollowChange { left, .. }| left.is_none());
         match (checked, self.replica.fetch_position()) {
             (Err(NotReplicated::Misfit(why)), _) if has_batches => Delivered::Misfit(why),

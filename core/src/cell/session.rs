@@ -1,12 +1,14 @@
-//! The cell of a follower's session: which partitions have news for it, the watches that wake it, and its replies.
+//! The leader's cell for one follower's fetch session. It tracks which partitions have updates for the
+//! follower, owns the watches that wake the session, and builds the replies.
 //!
 //! ```text
-//!  fetch ──▶ begin ─┐                                  ┌─▶ nothing to read: a watch stays at the partition
-//!  watch ──▶ fired ─┼─▶ advance ──▶ serve each partition ─▶ weigh ──▶ load batches ──▶ reply
-//!  time ────────────┘                                  └─▶ over a quota: held, and read later
+//!  fetch ──▶ start ─┐                                  ┌─▶ nothing to read: leave a watch on the partition
+//!  watch ──▶ fired ─┼─▶ advance ──▶ serve each partition ─▶ enough? ──▶ load batches ──▶ reply
+//!  time ────────────┘                                  └─▶ over a quota: throttled, and read later
 //! ```
 //!
-//! The host lends a [`Leader`], which reaches the partitions, each behind its own lock, and loads their batches.
+//! The host provides a [`ReplicaSessionHost`], which accesses the partitions, each under its own lock, and
+//! loads their batches.
 
 use super::Served;
 use crate::error_code::ErrorCode;
@@ -18,116 +20,122 @@ use crate::replica::{
 };
 use crate::time::Instant;
 
-/// What a session asks of a partition.
+/// A replica session's request to read one partition for its follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask {
     pub partition: TopicPartition,
-    /// Who asks, and where that stands.
+    /// The follower's identity and fetch position.
     pub fetch: FollowerFetch,
-    /// The partition has not taken this position yet.
+    /// Whether the partition has yet to record this fetch position as the follower's progress.
     pub is_new: bool,
-    /// The most that it may give.
+    /// The size limit of the read.
     pub limit: ReadLimit,
-    /// A watch is to be left behind if there is nothing to read: for this place, in this setting.
+    /// The slot and number of a watch to register if there is nothing to read. `None` if no new watch is
+    /// needed.
     pub watch: Option<(Slot, WatchNumber)>,
 }
 
-/// What became of an answer's batches.
+/// The result of loading one partition's batches for a reply to a follower.
 #[derive(Debug)]
 pub enum Loaded<P> {
-    /// They are here, so many bytes.
+    /// The loaded batches, and their size in bytes.
     Now(P, u32),
-    /// The device is asked for them. [`SessionCell::loaded`] tells when they can be had.
+    /// A disk read has started. The host calls [`ReplicaSessionCell::handle_batches_loaded`] when it completes.
     Later,
-    /// The reply has no room left.
+    /// The reply has reached its size limit, so the batches must wait for the next reply.
     Full,
-    /// They cannot be read.
+    /// The batches cannot be read.
     Failed(ErrorCode),
 }
 
-/// The partitions of a leader, as its sessions use them.
+/// The interface through which a replica session reads the partitions that this broker leads.
 pub trait Leader {
-    /// What removes a watch.
+    /// The handle that removes a watch from a partition.
     type Watch;
-    /// Where batches lie.
+    /// The location of batches that are not loaded yet.
     type Batches: Default;
-    /// The batches of one answer.
+    /// The loaded batches of one partition.
     type Payload;
 
-    /// A look over the partitions begins; the second one if `is_second`. With `false` others have their turn first:
-    /// [`SessionCell::advance`] is to be called again.
+    /// Called before each scan of the session's partitions. `is_second` is set when one `advance` call scans
+    /// again. Return `false` to yield to other work, and call [`ReplicaSessionCell::advance`] again later.
     fn begin_look(&mut self, is_second: bool) -> bool;
 
-    /// Until when the follower is to have nothing of a partition (KIP-73). Asked before each [`Leader::serve`].
+    /// Returns the time until which the replication quota withholds this partition's records from the follower
+    /// (KIP-73), or `None` if it is not throttled. Called before each [`ReplicaSessionHost::serve`].
     fn held_until(&mut self, partition: TopicPartition) -> Option<Instant>;
 
-    /// Asks a partition what it has.
+    /// Plans the read of one partition for the follower.
     fn serve(&mut self, ask: &Ask) -> Served<Self::Batches, Self::Watch>;
 
-    /// Loads the batches of an answer.
+    /// Loads the batches that a partition's fetch result announces.
     fn load(&mut self, slot: Slot, answer: &PartitionAnswer, batches: Self::Batches)
     -> Loaded<Self::Payload>;
 
-    /// Removes a watch.
+    /// Removes a watch from its partition.
     fn unwatch(&mut self, watch: Self::Watch);
 }
 
-/// A reply to a follower's fetch.
+/// A leader's reply to a follower's fetch.
 #[derive(Debug)]
 pub struct SessionReply<P> {
-    /// The session of the fetch.
+    /// The id of the session to which the fetch belongs.
     pub session: u64,
-    /// Its number there.
+    /// The sequence number of the fetch within its session.
     pub sequence: u64,
-    /// What partitions have for the follower.
+    /// The fetch results of the partitions that have updates for the follower.
     pub answers: Vec<PartitionAnswer>,
-    /// The batches of each answer that has some.
+    /// The batches of each result that has any, in the order of the results.
     pub payload: Vec<P>,
 }
 
-/// Everything that one follower copies from here. `W` is what removes a watch.
+/// The leader's session for all partitions that one follower replicates from this broker. `W` is the handle
+/// that removes a watch.
 #[derive(Debug)]
 pub struct SessionCell<W> {
     follower: BrokerId,
     session: ReplicaSession,
-    /// Where each armed slot's watch is.
+    /// The handle of the registered watch for each armed slot.
     watches: SlotWatches<Slot, W>,
 }
 
 impl<W> SessionCell<W> {
-    /// A session that is not open yet.
+    /// Creates the cell for `follower`. The follower's first fetch opens the session.
     pub fn new(follower: BrokerId, config: SessionConfig) -> Self {
         Self { follower, session: ReplicaSession::new(config), watches: SlotWatches::default() }
     }
 
-    /// What the follower follows here.
+    /// Returns the session's state, which includes the partitions that the follower replicates.
     pub const fn session(&self) -> &ReplicaSession {
         &self.session
     }
 
-    /// Puts other settings in force.
+    /// Applies new settings to the session.
     pub fn configure(&mut self, config: SessionConfig) {
         self.session.configure(config);
     }
 
-    /// Takes a fetch; see [`ReplicaSession::begin`]. [`SessionCell::advance`] may reply to it.
+    /// Accepts a follower's fetch; see [`ReplicaSession::begin`]. Call [`ReplicaSessionCell::advance`]
+    /// afterwards, which may reply to it.
     pub fn begin(&mut self, now: Instant, fetch: &ReplicaFetch) -> Result<Option<u64>, SessionRefusal> {
         self.session.begin(now, fetch)
     }
 
-    /// The quota is another: nothing is held back any more.
+    /// Releases all throttled partitions, because the replication quota has changed.
     pub fn unhold(&mut self) {
         self.session.release_all_held();
     }
 
-    /// A watch has fired. Its place is read again, unless it is another's by now.
+    /// Marks the slot of a fired watch to be read again. Ignores a stale watch, whose slot may have been
+    /// reused.
     pub fn fired(&mut self, slot: Slot, number: WatchNumber) {
         if self.watches.fired(slot, number) {
             self.session.wake(slot);
         }
     }
 
-    /// The device has answered: the place is read again, which sets another watch.
+    /// Handles a completed disk read: removes the slot's watch, and marks the slot to be read again, which
+    /// registers a new watch if needed.
     pub fn loaded(&mut self, slot: Slot, host: &mut impl Leader<Watch = W>) {
         self.unwatch(slot, host);
         self.session.wake(slot);
@@ -139,14 +147,15 @@ impl<W> SessionCell<W> {
         }
     }
 
-    /// Removes the watches of partitions that are not followed here any more.
+    /// Removes the watches of partitions that have left the session.
     fn release(&mut self, host: &mut impl Leader<Watch = W>) {
         for slot in self.session.take_released() {
             self.unwatch(slot, host);
         }
     }
 
-    /// Reads what has news. The reply to the fetch that waits, if that is worth one or due.
+    /// Reads the partitions that have updates. Returns the reply to the waiting fetch if there is enough to
+    /// send or its deadline has passed.
     pub fn advance<H: Leader<Watch = W>>(
         &mut self,
         now: Instant,
@@ -169,7 +178,7 @@ impl<W> SessionCell<W> {
         };
         let (answers, payload) = self.answers(host, found);
         if answers.is_empty() && !self.session.is_due(now) {
-            return None; // all that there is comes from the device
+            return None; // all available batches are still being read from disk
         }
         self.session.replied();
         self.release(host);
@@ -178,7 +187,7 @@ impl<W> SessionCell<W> {
         Some(SessionReply { session, sequence, answers, payload })
     }
 
-    /// Asks every partition that may have news what it has for the follower.
+    /// Plans a read of every partition that may have updates for the follower.
     fn look<H: Leader<Watch = W>>(&mut self, host: &mut H) -> Look<H::Batches> {
         let mut look = Look::default();
         let mut budget = Budget::new(self.session.response_bytes_max(), usize::MAX);
@@ -188,7 +197,8 @@ impl<W> SessionCell<W> {
             if held_until.is_none() {
                 self.session.unhold(slot);
             }
-            // What is held tells its offsets, and needs no watch: it is looked at again in time.
+            // A throttled partition reports only its offsets. It needs no watch, because it is read again when
+            // the throttle ends.
             let limit = match held_until {
                 None => budget.limit(self.session.partition_bytes_max()),
                 Some(_) => ReadLimit { bytes_max: 0, at_least_one_batch: false },
@@ -221,7 +231,8 @@ impl<W> SessionCell<W> {
         look
     }
 
-    /// The answers that have something new, and the batches of each. What is not in memory comes later.
+    /// Loads the batches for `updates`, and returns the results that are new to the follower, with their
+    /// batches. Partitions whose batches are not in memory are left for a later reply.
     fn answers<H: Leader<Watch = W>>(
         &mut self,
         host: &mut H,
@@ -241,7 +252,7 @@ impl<W> SessionCell<W> {
                         continue;
                     }
                     Loaded::Full => {
-                        is_full = true; // comes with the next reply
+                        is_full = true; // sent with the next reply
                         continue;
                     }
                     Loaded::Failed(code) => answer.outcome = FetchOutcome::refused(code),

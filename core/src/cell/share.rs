@@ -1,12 +1,14 @@
-//! The cell of a share group beside a partition's leader: the machine that decides who gets which records, how it comes by the
-//! group's state, and those who wait.
+//! The cell of one share group on a partition's leader. It acquires ownership of the group's persisted state
+//! from the share coordinator (a *claim*), runs the state machine that distributes records to members, and
+//! tracks waiting requests.
 //!
 //! ```text
-//!   claim ──▶ the group's state ──▶ serving ──▶ over: another broker leads, or somebody else has claimed the state
+//!   Claiming ──▶ Serving ──▶ Closed: another broker leads, or the state has a new owner
 //! ```
 //!
-//! The host takes steps here under its lock, then does the [tasks](ShareTask) without it. One thread does them at a time, and
-//! others leave theirs to it: an answer that comes at once does not grow the stack.
+//! The host calls the cell under its lock, and executes the [tasks](ShareTask) after releasing the lock. Only
+//! one thread drains the task queue at a time, and other threads leave their tasks to it, so that a synchronous
+//! reply does not grow the stack.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,62 +28,68 @@ use crate::share::{
 use crate::sorted::SortedMap;
 use crate::time::{Alarm, Instant, Now, Timestamp};
 
-/// How long to wait before the state is claimed again.
+/// The delay before a failed request for ownership of the share partition's state is retried.
 const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// The special timestamps of ListOffsets.
+/// The special ListOffsets timestamp that selects the latest offset. `EARLIEST` selects the earliest.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
+/// The lifecycle of a share cell. It starts in `Claiming`, and moves to `Serving` when the share coordinator
+/// grants ownership. Both states can move to `Closed`, which is final.
 enum Stage {
-    /// The group's state is on its way here.
+    /// The cell is requesting ownership of the group's state from the share coordinator. `retry_at` is set
+    /// after a failed attempt.
     Claiming {
         again_at: Option<Instant>,
     },
     Serving(Box<SharePartition>, Owner),
-    /// Nothing is served from here any more; why.
+    /// The cell no longer serves the group, and rejects requests with this error.
     Over(ErrorCode),
 }
 
-/// What there is to be had.
+/// The status of a share cell, which tells a fetch whether and where it can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShareView {
-    /// Nothing yet: the group's state is on its way.
+    /// No records are available yet, because the cell is waiting for the group's state from the share
+    /// coordinator.
     Claiming,
-    /// Records from this offset on, if there are any.
+    /// The cell is serving. Contains the next offset to read, or `None` if no records can be acquired now, and
+    /// the group's isolation level.
     Serving(Option<Offset>, Isolation),
-    /// Nothing any more.
+    /// The cell is closed, and fetches fail with this error.
     Over(ErrorCode),
 }
 
-/// Something for the host to do without its lock. `A` hears of an acknowledgement.
+/// An action that the host executes for a share cell after releasing its lock. `A` is the requester that awaits
+/// the result of an acknowledgement.
 #[derive(Debug)]
 pub enum ShareTask<A> {
-    /// Tell whoever acknowledged what became of that.
+    /// Send the result of an acknowledgement to its requester.
     Acknowledged(A, Result<(), AcknowledgementError>),
-    /// Ask the coordinator of the group's state, then say [`ShareCell::stored`].
+    /// Send this write to the share coordinator, and pass the reply to [`ShareCell::handle_write_result`].
     Store(Revision, ShareStateRequest),
-    /// Call those who wait: there is something to acquire.
+    /// Wake the waiting fetches, because records can be acquired or the cell's state has changed.
     Wake,
-    /// Write dead letters, then say [`Input::Buried`] or [`Input::BuryFailed`].
+    /// Write these dead letters, and report the result with [`Input::Buried`] or [`Input::BuryFailed`].
     Bury(Vec<Bury>),
-    /// Tell the operator that the group pauses here.
+    /// Log that the circuit breaker has paused the group on this partition.
     Paused,
 }
 
-/// What a claim came to.
+/// The outcome of a leader's request to the share coordinator for ownership of a share partition.
 #[derive(Debug)]
 pub enum Claimed {
-    /// The group's state is this leader's.
+    /// The share coordinator made this leader the owner, and returned the persisted state.
     Kept(Kept),
-    /// Another broker leads by now.
+    /// The share coordinator knows a newer leader epoch, so another broker leads the partition.
     Deposed,
-    /// Nobody knows. It is claimed again.
+    /// The request failed for another reason, or its outcome is unknown, so it must be retried.
     Again,
 }
 
 impl Claimed {
-    /// What the coordinator's answer means.
+    /// Classifies the share coordinator's reply to a request for ownership.
     pub fn of(answer: Result<ShareStateReply, ErrorCode>) -> Self {
         match answer {
             Ok(ShareStateReply::Claimed(Ok(kept))) => Self::Kept(kept),
@@ -91,7 +99,8 @@ impl Claimed {
     }
 }
 
-/// Where a group begins that has never read the partition (`share.auto.offset.reset`). `list` finds the offset of a timestamp.
+/// Returns the start offset for a share group that has never read the partition (`share.auto.offset.reset`).
+/// `list_offset` resolves a ListOffsets timestamp to an offset.
 pub fn share_begins_at(
     config: &ShareGroupConfig,
     Timestamp(now): Timestamp,
@@ -110,12 +119,13 @@ pub fn share_begins_at(
     }
 }
 
-/// The isolation level of a group (`share.isolation.level`).
+/// Returns a share group's isolation level (`share.isolation.level`).
 pub const fn share_isolation(config: &ShareGroupConfig) -> Isolation {
     if config.is_committed_only { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
-/// A partition as one share group sees it. `A` hears of an acknowledgement, `F` is a fetch that waits.
+/// The leader's state for one share group on one partition. `A` is the requester that awaits the result of an
+/// acknowledgement, and `F` is a waiting fetch.
 pub struct ShareCell<A, F> {
     key: ShareKey,
     leader_epoch: LeaderEpoch,
@@ -123,21 +133,23 @@ pub struct ShareCell<A, F> {
     config: Arc<ShareGroupConfig>,
     outbox: Outbox<Effect>,
     tasks: VecDeque<ShareTask<A>>,
-    /// Somebody does the tasks.
+    /// Whether a thread is currently executing the queued tasks.
     has_turn: bool,
     token_last: Token,
     acknowledging: SortedMap<Token, A>,
-    /// Fetches that wait for records, and beyond which offset.
+    /// The fetches that wait for records, each with the readable end offset that it last saw.
     waiting: VecDeque<(F, Offset)>,
-    /// The watch at the partition, which tells of new records: its number, and its token once that is known.
+    /// The watch on the partition that fires when new records arrive: its number, and its token once the host
+    /// has registered it.
     watch: Option<(u64, Option<Token>)>,
     watch_last: u64,
-    /// A watch at the partition tells when the object store has answered.
+    /// Whether a watch on the partition is waiting for a read from the object store to complete.
     watches_store: bool,
     alarm: Alarm,
-    /// No session reads here any more.
+    /// Whether the last share session has stopped reading this partition.
     is_left: bool,
-    /// Another broker leads in a later epoch, of which this one has not heard yet.
+    /// Whether the share coordinator reported a newer leader epoch, which this broker's metadata does not
+    /// contain yet.
     is_deposed: bool,
 }
 
@@ -152,7 +164,7 @@ impl<A, F> std::fmt::Debug for ShareCell<A, F> {
 }
 
 impl<A, F> ShareCell<A, F> {
-    /// A cell that is about to claim the group's state.
+    /// Creates a cell that has yet to acquire ownership of the group's state.
     pub fn new(key: ShareKey, leader_epoch: LeaderEpoch, config: Arc<ShareGroupConfig>) -> Self {
         Self {
             key,
@@ -174,12 +186,12 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// The group's settings.
+    /// Returns the share group's settings.
     pub const fn config(&self) -> &Arc<ShareGroupConfig> {
         &self.config
     }
 
-    /// The machine, while it serves.
+    /// Returns the share partition's state machine, or `None` unless the cell is serving.
     pub fn machine(&self) -> Option<&SharePartition> {
         match &self.stage {
             Stage::Serving(machine, _) => Some(machine),
@@ -187,36 +199,40 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// Whether nothing is served from here any more.
+    /// Whether the cell has permanently stopped serving the group.
     pub const fn is_over(&self) -> bool {
         matches!(self.stage, Stage::Over(_))
     }
 
-    /// Whether whoever reads here is to begin with another cell. One that was deposed stays until the broker leads in a later
-    /// epoch: another claim in the same one would be refused as fast as it is made.
+    /// Whether the host must replace this cell with a new one, given the partition's current `leader_epoch`. A
+    /// deposed cell remains until the broker leads in a later epoch, because the share coordinator would
+    /// immediately reject every further claim in the same epoch.
     pub fn is_spent(&self, leader_epoch: LeaderEpoch) -> bool {
         self.leader_epoch != leader_epoch || (self.is_over() && !self.is_deposed)
     }
 
-    /// The claim was refused: another broker leads. As [`ShareCell::end`].
+    /// Closes the cell because the share coordinator knows a newer leader. See [`ShareCell::close`] for the
+    /// return value and the host's cleanup.
     pub fn depose(&mut self) -> bool {
         self.is_deposed = true;
         self.end(ErrorCode::NotLeaderOrFollower)
     }
 
-    /// The request for the group's state.
+    /// Builds the request to the share coordinator for ownership of the group's state.
     pub fn claim(&self) -> ShareStateRequest {
         ShareStateRequest::Claim { key: self.key.clone(), leader_epoch: self.leader_epoch }
     }
 
-    /// The claim came to nothing: [`ShareCell::due`] tells when it is made again.
+    /// Schedules a retry after a failed request for ownership. [`ShareCell::handle_timeout`] returns `true`
+    /// when the retry is due.
     pub fn claim_again(&mut self, now: Now) {
         if let Stage::Claiming { again_at } = &mut self.stage {
             *again_at = Some(now.mono + CLAIM_AGAIN_AFTER);
         }
     }
 
-    /// Serves from the state that is kept, or from `begins_at` if there is none.
+    /// Starts serving from the persisted state, or from `start_offset` if the group has no state yet. Does
+    /// nothing unless the cell is waiting for ownership.
     pub fn serve(&mut self, now: Now, kept: &Kept, begins_at: Offset, log_start: Offset) {
         if !matches!(self.stage, Stage::Claiming { .. }) {
             return;
@@ -231,13 +247,13 @@ impl<A, F> ShareCell<A, F> {
         self.tasks.push_back(ShareTask::Wake);
     }
 
-    /// The group has other settings.
+    /// Applies changed settings of the share group.
     pub fn configure(&mut self, now: Now, config: &Arc<ShareGroupConfig>) {
         self.config = config.clone();
         self.input(now, Input::Configure(settings(config)));
     }
 
-    /// What there is to be had.
+    /// Returns whether the cell is serving, and from which offset a fetch can read.
     pub fn view(&self, now: Now) -> ShareView {
         match &self.stage {
             Stage::Claiming { .. } => ShareView::Claiming,
@@ -248,7 +264,7 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// Hands an input to the machine, if it serves.
+    /// Passes an input to the share partition's state machine. Ignores the input unless the cell is serving.
     pub fn input(&mut self, now: Now, input: Input) {
         if let Stage::Serving(machine, _) = &mut self.stage {
             machine.handle(now, input, &mut self.outbox);
@@ -273,13 +289,14 @@ impl<A, F> ShareCell<A, F> {
                 Effect::Wake => ShareTask::Wake,
                 Effect::Bury(letters) => ShareTask::Bury(letters),
                 Effect::Paused(_) => ShareTask::Paused,
-                Effect::Acquired { .. } => unreachable!("taken by whoever asked"),
+                Effect::Acquired { .. } => unreachable!("acquire() consumes this effect"),
             };
             self.tasks.push_back(task);
         }
     }
 
-    /// Gives a member what it can have of these batches, each from its first to its last offset.
+    /// Acquires the available records of `batches` for a member, within `limits`. Each batch is given by its
+    /// first and last offset.
     pub fn acquire(
         &mut self,
         now: Now,
@@ -307,7 +324,8 @@ impl<A, F> ShareCell<A, F> {
         self.token_last
     }
 
-    /// A member says what became of its records; `asker` hears whether that holds, or comes back with the reason why not.
+    /// Submits a member's acknowledgements. A [`ShareTask::Acknowledged`] later delivers the result to
+    /// `requester`. If the cell is not serving, returns `requester` with the error at once.
     pub fn acknowledge(
         &mut self,
         now: Now,
@@ -322,29 +340,31 @@ impl<A, F> ShareCell<A, F> {
                 self.input(now, Input::Acknowledge { token, by, acknowledgements });
                 Ok(())
             }
-            // Whoever comes with records of another leadership has them no more.
+            // Records that were acquired under an earlier leadership are no longer locked for the member.
             Stage::Claiming { .. } => Err((asker, AcknowledgementError::NotHeld)),
             Stage::Over(code) => Err((asker, AcknowledgementError::NotStored(code))),
         }
     }
 
-    /// A member's session is over. `is_left` if nobody of its group reads here now.
+    /// Releases the records of a member whose session has ended. `is_unused` is set if no other member of the
+    /// group reads this partition.
     pub fn release(&mut self, now: Now, by: Holder, is_left: bool) {
         self.is_left = is_left;
         self.input(now, Input::Release(by));
     }
 
-    /// Somebody reads here (again).
+    /// Records that a share session reads this partition.
     pub const fn enter(&mut self) {
         self.is_left = false;
     }
 
-    /// Whether nobody reads here.
+    /// Whether the last share session has stopped reading this partition.
     pub const fn is_left(&self) -> bool {
         self.is_left
     }
 
-    /// Whether nobody reads here, and nothing would be lost if the next member found a new cell.
+    /// Whether the host can drop the cell: no session uses it, and it has no pending work that a new cell would
+    /// lose.
     pub fn is_idle(&self) -> bool {
         self.is_left
             && match &self.stage {
@@ -357,8 +377,8 @@ impl<A, F> ShareCell<A, F> {
             }
     }
 
-    /// What a write of the state came to. An error ends the cell: an operator has moved the group, or another leader has taken
-    /// over.
+    /// Handles the share coordinator's reply to a state write. Returns an error if the host must close the
+    /// cell, because an operator has reset the group's offsets or another leader has taken ownership.
     pub fn stored(
         &mut self,
         now: Now,
@@ -376,8 +396,8 @@ impl<A, F> ShareCell<A, F> {
         Ok(())
     }
 
-    /// Ends the cell: whoever waits for an acknowledgement hears why. Those who wait for records are to be called, the watch is
-    /// to be removed, and the cell to be forgotten. `false` if it was over already.
+    /// Closes the cell, and fails all pending acknowledgements with `code`. The host must then wake the waiting
+    /// fetches, remove the watch and drop the cell. Returns `false` if the cell was already closed.
     pub fn end(&mut self, code: ErrorCode) -> bool {
         if self.is_over() {
             return false;
@@ -391,7 +411,8 @@ impl<A, F> ShareCell<A, F> {
         true
     }
 
-    /// The deadline `at` has passed. Whether the state is to be claimed again.
+    /// Handles the timer that the host set for `at`. Returns whether the host must retry the request for
+    /// ownership.
     pub fn due(&mut self, now: Now, at: Instant) -> bool {
         self.alarm.fired(at);
         let claims = match &mut self.stage {
@@ -406,7 +427,8 @@ impl<A, F> ShareCell<A, F> {
         claims
     }
 
-    /// The next deadline, if the host does not know of it or an earlier one yet.
+    /// Returns the next deadline for which the host must set a timer. Returns `None` if there is no deadline,
+    /// or if a timer is already set for it or for an earlier time.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
         let next = match &self.stage {
             Stage::Claiming { again_at } => *again_at,
@@ -416,20 +438,26 @@ impl<A, F> ShareCell<A, F> {
         self.alarm.arm(next)
     }
 
-    /// Whether the caller is to do the tasks: there are some, and nobody else does them.
+    /// Makes the caller the thread that executes the queued tasks. Returns `false` if there are no tasks, or
+    /// another thread is already executing them.
     pub fn begin_turn(&mut self) -> bool {
         !self.tasks.is_empty() && !std::mem::replace(&mut self.has_turn, true)
     }
 
-    /// The next task of the caller's turn, which ends with the last one.
+    /// Returns the next task for the draining thread. `None` means that the queue is empty, and ends the
+    /// draining.
     pub fn next_task(&mut self) -> Option<ShareTask<A>> {
         let task = self.tasks.pop_front();
         self.has_turn = task.is_some();
         task
     }
 
-    /// Has a fetch wait that found nothing at `at`, with the partition readable up to `end`. `false` if there is something by
-    /// now. It waits in one place, however often it comes: `is_other` tells the other fetches that still wait.
+    /// Queues a fetch that found no records at offset `at`, while the partition was readable up to `end`.
+    /// Returns `false` without queueing if the cell's status has changed since, so that the fetch must read
+    /// again.
+    ///
+    /// A fetch is queued at most once: only the earlier entries for which `is_other` returns `true` are
+    /// retained.
     pub fn wait(
         &mut self,
         now: Now,
@@ -449,18 +477,20 @@ impl<A, F> ShareCell<A, F> {
         is_as_seen
     }
 
-    /// How many fetches wait.
+    /// Returns the number of fetches that wait for records.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The fetch that has waited longest.
+    /// Removes and returns the fetch that has waited longest.
     pub fn take_waiting(&mut self) -> Option<F> {
         self.waiting.pop_front().map(|(fetch, _)| fetch)
     }
 
-    /// The watch that is to be set at the partition, if somebody waits and there is none: its number, the offset beyond which
-    /// it waits, and for what. [`ShareCell::watched`] takes its token.
+    /// Returns the watch that the host must register on the partition: its number, the offset beyond which it
+    /// fires, and the isolation level. The host then passes the watch's token to [`ShareCell::register_watch`].
+    ///
+    /// Returns `None` if no fetch is waiting, no records can be acquired at present, or a watch already exists.
     pub fn watch(&mut self, now: Now) -> Option<(u64, Offset, Isolation)> {
         let beyond = self.waiting.iter().map(|(_, beyond)| *beyond).min()?;
         let ShareView::Serving(Some(at), isolation) = self.view(now) else { return None };
@@ -472,7 +502,8 @@ impl<A, F> ShareCell<A, F> {
         Some((self.watch_last, beyond.max(at), isolation))
     }
 
-    /// The watch is set. `false` if it has fired meanwhile, or nobody wants it any more: then it is to be removed.
+    /// Stores the token of the watch that the host has registered. Returns `false` if the watch has already
+    /// fired or is no longer needed, in which case the host must remove it.
     pub fn watched(&mut self, number: u64, token: Token) -> bool {
         match &mut self.watch {
             Some((of, known)) if *of == number => {
@@ -483,29 +514,30 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// The watch has fired.
+    /// Clears the partition watch with this number after it has fired.
     pub fn watch_fired(&mut self, number: u64) {
         self.watch.take_if(|(of, _)| *of == number);
     }
 
-    /// A fetch waits whose read has answered "later". Whether a watch for the object store is to be set: there is none yet.
-    /// It needs no removal, because the store's answer or failure ends it.
+    /// Called when a fetch waits for a read from the object store. Returns `true` if the host must register a
+    /// watch for that read, because none exists yet. The watch needs no removal, since it fires when the read
+    /// completes or fails.
     pub const fn watch_store(&mut self) -> bool {
         !std::mem::replace(&mut self.watches_store, true)
     }
 
-    /// The watch for the object store has fired: those who wait are to be called.
+    /// Clears the object store watch after it has fired. The host must then wake the waiting fetches.
     pub const fn store_watch_fired(&mut self) {
         self.watches_store = false;
     }
 
-    /// The watch that is to be removed, as the cell is left or over.
+    /// Takes the token of the partition watch, which the host must remove because the cell is unused or closed.
     pub fn unwatch(&mut self) -> Option<Token> {
         self.watch.take().and_then(|(_, token)| token)
     }
 }
 
-/// The group's settings as the machine has them.
+/// Converts a share group's configuration into the settings of its share partitions.
 fn settings(config: &ShareGroupConfig) -> ShareSettings {
     ShareSettings {
         lock_duration: config.lock_duration,
@@ -533,11 +565,12 @@ mod tests {
         assert!(!deposed.is_spent(LeaderEpoch(1)));
         deposed.depose();
         moved.end(ErrorCode::NotLeaderOrFollower);
-        assert!(moved.is_spent(LeaderEpoch(1)), "an operator has moved the group");
+        assert!(moved.is_spent(LeaderEpoch(1)), "an operator has reset the group's offsets");
         assert!(!deposed.is_spent(LeaderEpoch(1)) && deposed.is_spent(LeaderEpoch(3)));
     }
 
-    /// A fetch waits at each of its partitions, and is called by each: it must not be in more places each time.
+    /// A fetch waits on each of its partitions, and any of them can wake it. Waiting again must not add a
+    /// second queue entry.
     #[test]
     fn a_fetch_that_comes_again_waits_once() {
         let partition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };

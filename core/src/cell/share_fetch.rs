@@ -1,11 +1,13 @@
-//! The cell of a ShareFetch, from its beginning to its reply (KIP-932).
+//! The cell of one ShareFetch request, from its start to its reply (KIP-932).
 //!
-//! A fetch waits until its acknowledgements are stored. Then it looks at its partitions, and takes records as soon as there are
-//! enough. Otherwise it waits at their [cells](super::ShareCell), which call it. It takes nothing before it can reply, so that no
-//! record lies locked here while others wait for it.
+//! A fetch first waits until its acknowledgements are persisted. It then checks its partitions, and acquires
+//! records as soon as enough are available. Otherwise it waits on the partitions' [cells](super::ShareCell),
+//! which wake it. It acquires nothing until it can reply, so that a waiting fetch never locks records that
+//! other members could process.
 //!
-//! The host lends a [`ShareLeader`]. The fetch's lock is not held while partitions are read, because taking records may wake
-//! this very fetch. One thread reads at a time; whoever else comes has that one look again, and goes.
+//! The host provides a [`ShareFetchHost`]. The fetch's lock is not held while partitions are read, because
+//! acquiring records may wake the same fetch. Only one thread reads at a time. Any other thread sets a flag
+//! that makes the reader check again, and returns.
 
 use crate::error_code::ErrorCode;
 use crate::fetch::ReadLimit;
@@ -14,22 +16,23 @@ use crate::share::{AcquireLimits, Acquired, Holder};
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// The partitions that a broker leads for a share group, as one fetch uses them.
+/// The interface through which one ShareFetch accesses the share partitions that this broker leads.
 pub trait ShareLeader {
-    /// Where the reply goes.
+    /// The handle to which the host sends the reply.
     type Asker;
-    /// What the fetch has seen of a partition.
+    /// The state of one partition as the fetch saw it before acquiring records.
     type Look;
-    /// Where batches lie.
+    /// The location of the acquired batches.
     type Records: Default;
 
-    /// Takes a step under the fetch's lock.
+    /// Runs `step` under the fetch's lock.
     fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Self::Asker>) -> T) -> T;
 
-    /// The time. Reading may take some.
+    /// Returns the current time, which can advance while partitions are read.
     fn now(&self) -> Instant;
 
-    /// What a partition has for a member that wants so many records, and how many bytes that is.
+    /// Finds up to `records_max` available records in a partition without acquiring them. Returns a view of the
+    /// records, and their size in bytes.
     fn look(
         &mut self,
         at: TopicPartition,
@@ -37,7 +40,7 @@ pub trait ShareLeader {
         limit: ReadLimit,
     ) -> Result<(Self::Look, usize), ErrorCode>;
 
-    /// Gives the member what it can have of that.
+    /// Acquires the records in `view` that are still available for the member, within `limits`.
     fn acquire(
         &mut self,
         look: &Self::Look,
@@ -45,55 +48,61 @@ pub trait ShareLeader {
         limits: AcquireLimits,
     ) -> (Vec<Acquired>, Self::Records);
 
-    /// Has the fetch advance when there is more than it saw. `false` if that is so already.
+    /// Registers the fetch to be woken when the partition has more records than `view` shows. Returns `false`
+    /// if the partition has already changed.
     fn wait(&mut self, look: &Self::Look) -> bool;
 
-    /// Records that the member was to have never leave the broker.
+    /// Releases acquired records that will not be sent to the member.
     fn give_back(&mut self, at: TopicPartition, by: Holder, acquired: Vec<Acquired>);
 }
 
-/// What a member gets of one partition.
+/// The result of a ShareFetch for one partition. `R` locates the batches.
 #[derive(Debug, Default)]
 pub struct ShareAnswer<R> {
-    /// Why it cannot be read.
+    /// The error that prevented reading the partition, or `ErrorCode::None`.
     pub error: ErrorCode,
-    /// What became of the member's acknowledgements.
+    /// The error of the member's acknowledgements for this partition, or `ErrorCode::None`.
     pub acknowledged: ErrorCode,
-    /// What the member has now.
+    /// The offset ranges that this fetch acquired for the member.
     pub acquired: Vec<Acquired>,
-    /// Where that lies.
+    /// The location of the batches that contain the acquired records.
     pub records: R,
 }
 
-/// The reply to a ShareFetch.
+/// The reply to a ShareFetch: a result for each partition that has records, an error or acknowledgements.
 pub type ShareAnswers<R> = SortedMap<TopicPartition, ShareAnswer<R>>;
 
-/// What changes of a ShareFetch. `A` is where the reply goes. [`ShareWanted::advance`] follows each change.
+/// The mutable state of a ShareFetch. `A` is the handle to which the reply is sent. The host calls
+/// [`ShareFetchParams::advance`] after each change.
 #[derive(Debug)]
 pub struct ShareFetchCell<A> {
-    /// Present from the start until the reply has left.
+    /// The handle to which the reply is sent. Present from the start of the fetch until it replies or is
+    /// cancelled.
     asker: Option<A>,
-    /// Acknowledgements that are not stored yet.
+    /// The number of partitions whose acknowledgements are not persisted yet.
     acknowledging: usize,
-    /// What became of the others.
+    /// The result of each partition whose acknowledgements have completed.
     acknowledged: Vec<(TopicPartition, ErrorCode)>,
     is_reading: bool,
-    /// Somebody came during the read.
+    /// Whether another thread tried to advance the fetch during the current read.
     has_news: bool,
-    /// Another request of the member waits behind this one.
+    /// Whether the fetch must reply without records, because the member has sent a later request or closed its
+    /// session.
     is_hurried: bool,
 }
 
-/// What a thread does next for a fetch.
+/// The next action of a thread that advances a ShareFetch.
 enum Next<A> {
     Leave,
-    /// A member that waits for its acknowledgements is not to wait for records, too.
+    /// Read the partitions. If the request contained acknowledgements, the fetch does not wait for records,
+    /// which would delay their results.
     Read {
         has_acknowledged: bool,
     },
-    /// Reply, with what became of the acknowledgements.
+    /// Send the reply to this requester, with the results of the acknowledgements.
     Reply(A, Vec<(TopicPartition, ErrorCode)>),
-    /// Give back what was taken, and ask again.
+    /// Release the records that were just acquired, because they cannot be sent, and determine the next action
+    /// again.
     GiveBack,
 }
 
@@ -111,34 +120,37 @@ impl<A> Default for ShareFetchCell<A> {
 }
 
 impl<A> ShareFetchCell<A> {
-    /// The reply waits for the acknowledgements of one more partition.
+    /// Makes the reply wait for the acknowledgements of one more partition.
     pub const fn expect_acknowledgement(&mut self) {
         self.acknowledging += 1;
     }
 
-    /// Takes what became of them. Whether the fetch waited for these alone.
+    /// Records the result of one partition's acknowledgements. Returns `true` if they were the last pending
+    /// ones of a started fetch, which can now advance.
     pub fn acknowledged(&mut self, at: TopicPartition, result: Result<(), ErrorCode>) -> bool {
         self.acknowledging -= 1;
         self.acknowledged.push((at, result.err().unwrap_or_default()));
         self.acknowledging == 0 && self.asker.is_some()
     }
 
-    /// All acknowledgements are expected or done.
+    /// Starts the fetch. Call it after [`ShareFetchCell::expect_acknowledgement`] was called for every
+    /// partition with acknowledgements.
     pub fn start(&mut self, asker: A) {
         self.asker = Some(asker);
     }
 
-    /// The fetch takes no records any more: the member waits for the reply to a later request, or has ended its session.
+    /// Makes the fetch reply without records, because the member is waiting for the reply to a later request,
+    /// or has closed its session.
     pub const fn hurry(&mut self) {
         self.is_hurried = true;
     }
 
-    /// Nobody waits for the reply any more.
+    /// Cancels the fetch, because the client no longer waits for the reply.
     pub fn cancel(&mut self) {
         self.asker = None;
     }
 
-    /// Whether the reply of a fetch that was started has left, or nobody waits for it.
+    /// Whether a started fetch has replied or was cancelled.
     pub const fn is_over(&self) -> bool {
         self.asker.is_none()
     }
@@ -168,30 +180,31 @@ impl<A> ShareFetchCell<A> {
     fn reply(&mut self) -> Next<A> {
         match self.asker.take() {
             Some(asker) => Next::Reply(asker, std::mem::take(&mut self.acknowledged)),
-            None => Next::GiveBack, // the client went while its records were read
+            None => Next::GiveBack, // the fetch was cancelled while its records were being read
         }
     }
 }
 
-/// What a ShareFetch asks for. It never changes, so it lies outside the lock.
+/// The parameters of a ShareFetch. They are immutable, so they are stored outside the fetch's lock.
 #[derive(Debug)]
 pub struct ShareWanted {
-    /// The member.
+    /// The member for which records are acquired.
     pub holder: Holder,
-    /// In the order in which they are read.
+    /// The partitions to fetch, in the order in which they are read.
     pub partitions: Vec<TopicPartition>,
-    /// How many records it takes.
+    /// The limit on the number of records to acquire.
     pub limits: AcquireLimits,
-    /// It waits for so many bytes.
+    /// The number of bytes that must be available for the fetch to reply before its deadline.
     pub bytes_min: usize,
-    /// It takes so many at most.
+    /// The maximum size of the records in the reply, in bytes.
     pub bytes_max: usize,
-    /// It waits until then.
+    /// The time at which the fetch stops waiting for records.
     pub deadline: Instant,
 }
 
 impl ShareWanted {
-    /// Reads. The reply and where it goes, if that is enough.
+    /// Reads the partitions. Returns the requester and the results if the fetch is complete, and `None` if it
+    /// continues to wait or was already finished.
     pub fn advance<H: ShareLeader>(&self, host: &mut H) -> Option<(H::Asker, ShareAnswers<H::Records>)> {
         let mut answers = ShareAnswers::new();
         let mut next = host.with_fetch(ShareFetchCell::begin_read);
@@ -216,7 +229,7 @@ impl ShareWanted {
         }
     }
 
-    /// Takes the records out of a reply: others may have them.
+    /// Removes the acquired records from `results` and releases them, so that other members can acquire them.
     pub fn give_back<H: ShareLeader>(&self, host: &mut H, answers: &mut ShareAnswers<H::Records>) {
         for (at, answer) in answers.iter_mut().filter(|(_, answer)| !answer.acquired.is_empty()) {
             answer.records = H::Records::default();
@@ -224,7 +237,9 @@ impl ShareWanted {
         }
     }
 
-    /// Whether there is something to tell, or nothing more to wait for. If not, the fetch waits at its partitions.
+    /// Reads the partitions, and acquires records if enough are available. Returns `true` if there is a result
+    /// to send or no reason to wait. Otherwise registers the fetch to wait on its partitions, and returns
+    /// `false`.
     fn read<H: ShareLeader>(
         &self,
         host: &mut H,
@@ -237,7 +252,7 @@ impl ShareWanted {
             if bytes >= self.bytes_min || is_due {
                 self.acquire(host, &looks, answers);
             }
-            // An acquisition may have come too late: then others have what was there.
+            // The acquisition can be empty if other members acquired the records first.
             if is_due || !answers.is_empty() || looks.is_empty() {
                 return true;
             }
@@ -247,7 +262,8 @@ impl ShareWanted {
         }
     }
 
-    /// What there is, and how many bytes. Partitions that cannot be read are answered as such.
+    /// Returns a view of the available records in each partition, and their total size in bytes. Records an
+    /// error in `results` for each partition that cannot be read.
     fn look<H: ShareLeader>(
         &self,
         host: &mut H,
@@ -255,7 +271,7 @@ impl ShareWanted {
     ) -> (Vec<(TopicPartition, H::Look)>, usize) {
         let (mut looks, mut sum) = (Vec::with_capacity(self.partitions.len()), 0);
         for at in &self.partitions {
-            // Only the first batch of all comes whole whatever its size (KIP-74).
+            // Only the first batch of the reply may exceed the size limit (KIP-74).
             let limit =
                 ReadLimit { bytes_max: self.bytes_max.saturating_sub(sum), at_least_one_batch: sum == 0 };
             match host.look(*at, self.limits.records_max, limit) {
@@ -297,13 +313,13 @@ mod tests {
     use crate::ids::{Offset, PartitionIndex};
     use std::time::Duration;
 
-    /// Two partitions whose records are one byte each.
+    /// A mock host with two partitions, whose records are one byte each.
     #[derive(Default)]
     struct Broker {
         fetch: ShareFetchCell<()>,
         is_late: bool,
         available: [usize; 2],
-        /// What another thread does right after the next acquisition or wait.
+        /// An action that simulates another thread, and runs directly after the next acquisition or wait.
         meanwhile: Option<fn(&mut Self)>,
     }
 
@@ -318,7 +334,8 @@ mod tests {
             broker
         }
 
-        /// Advances a fetch of three to five records. How many it gets of each partition, and what became of acknowledgements.
+        /// Advances a fetch for three to five records. Returns each partition's number of acquired records and
+        /// acknowledgement error, or `None` if there is no reply.
         fn advance(&mut self) -> Option<Vec<(usize, ErrorCode)>> {
             let wanted = ShareWanted {
                 holder: Holder(1),
@@ -381,7 +398,7 @@ mod tests {
         assert_eq!((broker.advance(), broker.available), (None, [2, 0]));
         broker.is_late = true;
         assert_eq!(broker.advance(), Some(vec![(2, ErrorCode::None)]));
-        assert_eq!(broker.advance(), None, "it is answered once");
+        assert_eq!(broker.advance(), None, "the fetch replies only once");
     }
 
     #[test]

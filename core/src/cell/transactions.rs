@@ -1,7 +1,9 @@
-//! A partition's part in transactions: it takes their records, a group's offsets, and their markers.
+//! The transaction methods of a partition's cell, which accept transactional batches, transactional offset
+//! commits and markers.
 //!
-//! The first write of a transaction waits until the coordinator has confirmed that it will send a marker here (KIP-890).
-//! Later writes of that producer wait behind it, so that they keep their order.
+//! The first write of a transaction waits until the transaction coordinator has verified that it will send a
+//! marker to this partition (KIP-890). Later writes of the same producer queue after it, which preserves their
+//! order.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -24,31 +26,35 @@ use crate::replica::{Acks, Effect, Input, ProduceError, Reply};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
-/// How often the coordinator is asked, and for how long.
+/// The interval at which a verification request is resent to the transaction coordinator.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long writes wait for the transaction coordinator's verification before they are rejected.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
-/// How many writes of one producer wait. Clients have five on their way.
+/// The maximum number of writes per producer that can wait for verification. Clients have at most five requests
+/// in flight.
 const WAITING_MAX: usize = 16;
-/// Of how many producers a refused first batch is remembered.
+/// The maximum number of producers for which the sequence of a rejected first batch is remembered.
 const REFUSED_MAX: usize = 1000;
 
-/// The transaction that a request names.
+/// Identifies the transaction to which a produce or offset commit request belongs.
 #[derive(Clone, Copy, Debug)]
 pub struct InTransaction<'a> {
-    /// Its transactional id.
+    /// The producer's transactional id.
     pub id: &'a str,
-    /// Whether the client leaves it to the broker to add the partition. Such a client has a new epoch for each transaction.
+    /// Whether the broker adds the partition to the transaction on the client's behalf (KIP-890). Such a client
+    /// uses a new producer epoch for each transaction.
     pub is_implied: bool,
 }
 
 type Committed<L> = Box<dyn FnOnce(&mut L, GroupReply) + Send>;
 
+/// A produced batch or an offset commit that belongs to a transaction.
 enum Write<L> {
     Batch(Token, ValidBatch, Acks),
     Offsets(Box<GroupRequest>, Committed<L>),
 }
 
-/// The writes of one producer that wait for its coordinator.
+/// A verification in progress at the transaction coordinator, with the producer's writes that wait for it.
 struct Waits<L> {
     asking: Asking,
     id: String,
@@ -66,11 +72,11 @@ impl<L> Waits<L> {
     }
 }
 
-/// What waits in a cell for coordinators of transactions.
+/// A partition's state for verifying transactions with their coordinators before it accepts their writes.
 pub(super) struct Verifications<L> {
     waiting: SortedMap<Producer, Waits<L>>,
-    /// The base sequence of the first batch that was refused, for each producer that the log does not know yet. The producer
-    /// will retry that batch, so a later one must not be appended before it.
+    /// For each producer that the log does not know yet, the base sequence of its first rejected batch. The
+    /// producer will retry that batch, so a later batch must not be appended before it.
     refused: SortedMap<Producer, Sequence>,
     pub(super) due_at: Option<Instant>,
     pub(super) unsent: Vec<TxnMessage>,
@@ -89,7 +95,7 @@ impl<L> fmt::Debug for Verifications<L> {
 }
 
 impl<W, L: 'static> Cell<W, L> {
-    /// As [`Input::Produce`], for a batch of a transaction.
+    /// Like [`Input::Produce`], but first verifies the batch's transaction with its coordinator if necessary.
     pub fn produce_in(
         &mut self,
         now: Now,
@@ -102,7 +108,8 @@ impl<W, L: 'static> Cell<W, L> {
         self.write_in(now, transaction, producer, Write::Batch(token, batch, acks));
     }
 
-    /// Hands the offsets of a transaction to the group coordinator that lives here. `then` gets the answer, exactly once.
+    /// Passes a transactional offset commit to the group coordinator in this cell, after verifying the
+    /// transaction if necessary. `callback` receives the response exactly once.
     pub fn commit_offsets_in(
         &mut self,
         now: Now,
@@ -125,7 +132,7 @@ impl<W, L: 'static> Cell<W, L> {
         let known = self.replica.producers().get(producer.id);
         let is_open =
             known.is_some_and(|known| known.epoch == producer.epoch && known.open_transaction.is_some());
-        // Whoever does not lead refuses the write by itself.
+        // A replica that is not the leader needs no verification, because it rejects the write anyway.
         let Some(leader_epoch) =
             self.replica.leader_epoch().filter(|_| !guard!(TransactionVerified, is_open))
         else {
@@ -166,7 +173,7 @@ impl<W, L: 'static> Cell<W, L> {
                 self.verifications.refused.remove(&producer);
                 self.input(now, Input::Produce { token, batch, acks, leader_epoch: None });
             }
-            // An append that the replica refuses would make the coordinator read its log again.
+            // Check the epoch first: if the replica rejected the append, the coordinator would reload its log.
             _ if leads && !guard!(ProducerEpochNotStale, known <= Some(producer.epoch)) => {
                 self.refuse_write(producer, write, ErrorCode::ProducerFenced);
             }
@@ -183,7 +190,8 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// Passes the error of a transaction's coordinator on, in a code that clients expect from this request.
+    /// Rejects a write, and translates the transaction coordinator's error into a code that clients expect for
+    /// this request type.
     fn refuse_write(&mut self, producer: Producer, write: Write<L>, error: ErrorCode) {
         let code = if error == ErrorCode::ProducerFenced { ErrorCode::InvalidProducerEpoch } else { error };
         let (token, batch) = match write {
@@ -200,7 +208,7 @@ impl<W, L: 'static> Cell<W, L> {
                 }
                 let first = refused.entry(producer).or_insert(batch.header().base_sequence);
                 *first = batch.header().base_sequence.min(*first);
-                // Producers send again after this code; they know no errors of coordinators here.
+                // Producers retry after this code. They do not expect coordinator errors in a produce response.
                 (ErrorCode::NotEnoughReplicas, "the coordinator of the transaction has not confirmed it yet")
             }
             ErrorCode::InvalidProducerEpoch => {
@@ -222,7 +230,8 @@ impl<W, L: 'static> Cell<W, L> {
         self.outbox.push(Effect::Reply { token, reply: Reply::Produced(Err(error)) });
     }
 
-    /// Takes a message of a coordinator, or one for the coordinator that lives here.
+    /// Handles a message from a transaction coordinator to this partition, or from a partition to the
+    /// transaction coordinator in this cell.
     pub fn transaction_message(&mut self, now: Now, message: TxnMessage) {
         match message {
             TxnMessage::AddPartition(message) => self.coordinators.add_partition(now, message),
@@ -272,11 +281,12 @@ impl<W, L: 'static> Cell<W, L> {
         if !is_final || !is_awaited {
             return;
         }
-        let Waits { id, is_implied, mut writes, .. } = waiting.remove(&producer).expect("it was just found");
+        let Waits { id, is_implied, mut writes, .. } = waiting.remove(&producer).expect("the verification was just found");
         let Err(error) = answer else {
             return writes.into_iter().for_each(|write| self.take_write(now, producer, is_implied, write));
         };
-        // The others came after the question, perhaps in the next transaction.
+        // The other writes arrived after the verification request and may belong to the next transaction, so
+        // they are verified again.
         if let Some(first) = writes.pop_front() {
             self.refuse_write(producer, first, error);
         }
@@ -285,7 +295,7 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// Asks again, and gives up where the coordinator has been silent for too long.
+    /// Resends the verification requests that are due, and rejects the writes whose verification has timed out.
     pub(super) fn verifications_due(&mut self, now: Now) {
         let Verifications { waiting, due_at, unsent, .. } = &mut self.verifications;
         if due_at.is_none_or(|at| at > now.mono) {
@@ -303,7 +313,8 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// Appends a marker. `token` is answered as for [`Input::Produce`], once the marker is committed.
+    /// Appends a transaction marker. As for [`Input::Produce`], `token` receives a reply once the marker is
+    /// committed.
     pub fn write_marker(
         &mut self,
         now: Now,
@@ -326,7 +337,8 @@ impl<W, L: 'static> Cell<W, L> {
     }
 }
 
-/// Whether a partition that gave this reply to a marker needs it no longer. One that knows a later epoch never takes it.
+/// Whether `reply` to a marker write means that the coordinator can stop resending the marker: the partition
+/// has either committed it, or knows a later producer epoch and will never accept it.
 pub(super) const fn is_marked(reply: &Reply) -> bool {
     matches!(reply, Reply::Produced(Ok(_) | Err(ProduceError { code: ErrorCode::InvalidProducerEpoch, .. })))
 }

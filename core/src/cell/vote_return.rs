@@ -1,14 +1,15 @@
-//! How a voter whose disk was replaced gets its vote back, without an operator.
+//! Restores the voting right of a quorum voter whose disk was replaced, without operator action.
 //!
 //! ```text
-//!  new disk has caught up, old one is silent ─▶ note that the vote is owed ─▶ remove the old ─▶ add the new ─▶ clear the note
+//!  new disk caught up, old silent ─▶ mark restore pending ─▶ remove old ─▶ add new ─▶ clear the mark
 //! ```
 //!
-//! The set of voters changes by one at a time. Swapping the disks in one record would leave two majorities without a common
-//! voter, should the old disk come back. The note is in the metadata, so another leader finishes what this one began.
+//! The voter set changes by one voter at a time. Swapping the disks in a single record would allow two
+//! majorities without a common voter if the old disk returned. The pending restore is recorded in the metadata,
+//! so a new leader can complete it.
 //!
-//! The active controller looks for the next step whenever a replica fetches. That needs no timer, and costs a voter's fetch
-//! one look-up.
+//! The active controller checks for the next step whenever a replica fetches. This needs no timer, and adds
+//! only one lookup to a voter's fetch.
 
 use crate::config::ConfigMap;
 use crate::metadata::voting::{vote_is_owed, vote_is_settled};
@@ -18,24 +19,25 @@ use crate::time::Instant;
 use crate::transport::PEER_LISTENER;
 use std::time::Duration;
 
-/// For how long the old disk must have been silent.
+/// How long the replica on the old disk must not have fetched before it is removed from the voter set.
 const OLD_DISK_SILENCE_MIN: Duration = Duration::from_secs(3);
 
-/// How lately the new disk must have had the whole log.
+/// How recently the replica on the new disk must have been caught up with the leader's log.
 const CAUGHT_UP_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// What the active controller does next for a node's vote.
+/// The active controller's next action to make a node with a replaced disk a voter again.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    /// Appends that the vote is owed, or is not any more.
+    /// Append this metadata record, which marks the node's voter restore as pending or as complete.
     Note(Record),
-    /// Takes the vote of the lost disk.
+    /// Remove the replica on the lost disk from the voter set.
     Remove(ReplicaKey),
-    /// Gives a vote to the disk that has fetched.
+    /// Add the replica on the new disk to the voter set.
     Add(Voter),
 }
 
-/// The next step for the node of a replica that fetches. `image` has all that the leader has appended.
+/// Returns the next step to restore the vote of the node whose replica `from` has fetched, or `None` if there
+/// is nothing to do yet. `image` must include all records that the leader has appended.
 pub(super) fn next_step(
     quorum: &Quorum,
     image: &MetadataImage,
@@ -52,7 +54,7 @@ pub(super) fn next_step(
         return None;
     }
     let registration = image.broker(from.id);
-    // A node that is only a controller does not register.
+    // A controller-only node has no broker registration.
     let may_vote = registration.is_none_or(|broker| broker.is_active() && broker.may_vote());
     let caught_up_at = quorum.status_of(from, now).caught_up_at;
     let is_caught_up = caught_up_at.is_some_and(|at| now < at + CAUGHT_UP_AGE_MAX);
@@ -68,8 +70,8 @@ pub(super) fn next_step(
     let old_heard_at = quorum.status_of(old, now).fetched_at.unwrap_or(leader.since);
     let mut silence_min = OLD_DISK_SILENCE_MIN;
     if registration.is_some_and(|broker| broker.directory_id != from.directory_id.0) {
-        // The registration may be that of the lost disk, whose replicas count as in sync until its session ends. Meanwhile
-        // only the missing vote shows that the node is not back.
+        // The registration may belong to the lost disk, whose replicas count as in sync until its session
+        // expires. Until then, only the missing voter shows that the node has not recovered.
         let session_ms = image.broker_config(from.id, &ConfigMap::new()).broker_session_timeout_ms;
         silence_min += Duration::from_millis(u64::try_from(session_ms).unwrap_or(0));
     }

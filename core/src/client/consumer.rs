@@ -1,28 +1,32 @@
-//! What a consumer decides: who of a group reads what (the range assignor), and which of the fetched records are new.
+//! The consumer's decision logic: the range assignor, and the decoding of fetched batches from the consumer's
+//! position.
 //!
-//! No connection and no clock. The group's protocol is [`highwater_protocol::messages`]' classic one.
+//! This module uses no connection and no clock. Consumers use the classic group protocol of
+//! [`highwater_protocol::messages`].
 
 use crate::batch::{self, BatchError, Record};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
 use crate::sorted::{SortedMap, SortedSet};
 use bytes::Bytes;
 
-/// Partitions by topic.
+/// The partitions assigned to one group member, by topic name.
 pub type Assignment = SortedMap<String, Vec<PartitionIndex>>;
 
-/// A member as the assignor sees it.
+/// A group member and its subscription, as input for the assignor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscriber {
-    /// Its member id.
+    /// The member id that the coordinator assigned.
     pub member_id: String,
-    /// Its static id (KIP-345): static members sort by it, and before the others, so that restarts move nothing.
+    /// The member's static instance id (KIP-345). Static members are sorted by this id, and before dynamic
+    /// members, so that a restart moves no partitions.
     pub instance_id: Option<String>,
-    /// What it wants to read.
+    /// The topics to which the member subscribes.
     pub topics: Vec<String>,
 }
 
-/// Kafka's `range` assignor: each topic's partitions in one run per member, the first members getting one more where
-/// they do not divide. `partitions` tells how many each topic has; topics it does not name are left out.
+/// Kafka's `range` assignor: gives each subscriber of a topic one contiguous range of its partitions. If they
+/// do not divide evenly, the first members receive one more. `partitions` maps each topic to its partition
+/// count; topics without an entry are skipped.
 pub fn assign_ranges(
     subscribers: &[Subscriber],
     partitions: &SortedMap<String, i32>,
@@ -43,7 +47,7 @@ pub fn assign_ranges(
             let run: Vec<_> =
                 next.by_ref().take(each + usize::from(index < extra)).map(PartitionIndex).collect();
             if !run.is_empty() {
-                let assignment = assignments.get_mut(&member.member_id).expect("made for every member above");
+                let assignment = assignments.get_mut(&member.member_id).expect("every member has an entry");
                 assignment.insert(topic.clone(), run);
             }
         }
@@ -51,34 +55,36 @@ pub fn assign_ranges(
     assignments
 }
 
-/// Where a consumer is in a partition.
+/// A consumer's position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The next offset to read.
     pub offset: Offset,
-    /// The epoch of the last batch read, so that the leader can tell whether it was truncated (KIP-320).
+    /// The leader epoch of the last batch read, which lets the leader detect a log truncation (KIP-320).
     pub leader_epoch: LeaderEpoch,
 }
 
-/// What a fetch brought of one partition.
+/// The decoded records of one partition in a fetch response, and the consumer's next position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched {
-    /// The records at the position and beyond, without control records.
+    /// The records from the requested position on, excluding control records.
     pub records: Vec<Record>,
-    /// The position behind them. Beyond the last record where the log has none to show (control batches, compaction).
+    /// The position for the next fetch. It can be further than the last returned record, because of control
+    /// batches and compaction.
     pub position: Position,
 }
 
-/// Reads the batches of a fetch answer from `position` on.
+/// Decodes the records in a fetch response's batches, from `position` on.
 ///
-/// A leader gives whole batches, so that those of the first one may lie before the position; the last one may be cut
-/// off by the size limit and is left for the next fetch. A batch whose sum is wrong is an error and nothing of it is
-/// told (the records before it are lost for this call; they come again with the next fetch).
+/// A leader sends complete batches, so records of the first batch that precede `position` are skipped. A last
+/// batch that the size limit has cut off is left for the next fetch. A CRC mismatch is an error. The call then
+/// returns no records, and the next fetch reads the earlier ones again.
 pub fn read(data: Bytes, position: Position) -> Result<Fetched, BatchError> {
     read_committed(data, position, SortedSet::new())
 }
 
-/// As [`read`], without the records of aborted transactions. The broker names each by its first offset and its producer.
+/// Like [`read`], but skips the records of aborted transactions. `aborted` contains the first offset and
+/// producer id of each, as listed by the broker.
 pub fn read_committed(
     data: Bytes,
     position: Position,
@@ -87,7 +93,8 @@ pub fn read_committed(
     read_committed_within(data, position, aborted, usize::MAX)
 }
 
-/// As [`read_committed`], but ends with the record that reaches `bytes_max` of memory: a small batch may decompress to much.
+/// Like [`read_committed`], but stops after the record with which the decoded records reach `bytes_max` bytes
+/// of memory. A small compressed batch can expand to a large size.
 pub fn read_committed_within(
     data: Bytes,
     position: Position,
@@ -132,7 +139,7 @@ pub fn read_committed_within(
     Ok(fetched)
 }
 
-/// About how much memory a decoded record takes.
+/// Estimates the memory that a decoded record occupies, in bytes.
 pub fn memory_of(record: &Record) -> usize {
     let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
     let headers =
@@ -192,7 +199,7 @@ mod tests {
             builder.push(Timestamp(1), None, Some(value.as_bytes()), &[]);
         }
         let mut bytes = builder.build().bytes().to_vec();
-        // What the log does: base offset and epoch lie outside of the sum.
+        // Set the base offset and leader epoch as the log does. The CRC does not cover them.
         bytes[..8].copy_from_slice(&base.to_be_bytes());
         bytes[12..16].copy_from_slice(&9_i32.to_be_bytes());
         bytes
@@ -225,7 +232,7 @@ mod tests {
         assert_eq!(
             (fetched.records.len(), fetched.position.offset),
             (0, Offset(14)),
-            "markers are passed over"
+            "markers are skipped"
         );
         assert_eq!(read(Bytes::new(), from(5)).unwrap().position, from(5));
         data[whole - 1] ^= 1;

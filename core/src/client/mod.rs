@@ -1,4 +1,4 @@
-//! What our own client decides. Not in here: its connections, which the shell owns.
+//! The decision logic of Highwater's own Kafka client, without I/O. The shell owns the client's connections.
 
 pub mod consumer;
 pub mod partitioner;

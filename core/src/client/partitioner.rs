@@ -1,11 +1,12 @@
-//! Which partition a record goes to, as Java's producer decides.
+//! Chooses the partition for a record in the same way as Kafka's Java producer.
 //!
-//! The partition that was asked for; else the murmur2 hash of the key; else, for records without a key, one
-//! partition until it got a batch's worth of bytes, then the next (KIP-480, KIP-794).
+//! An explicitly requested partition takes precedence. Otherwise the murmur2 hash of the key decides. Records
+//! without a key stick to one partition until it has received one batch's worth of bytes, and then move to
+//! another (KIP-480, KIP-794).
 
 use crate::ids::PartitionIndex;
 
-/// The hash of Kafka's default partitioner: murmur2 with its seed.
+/// Computes the hash that Kafka's default partitioner uses: murmur2 with Kafka's seed.
 pub(crate) fn murmur2(data: &[u8]) -> i32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
@@ -30,41 +31,43 @@ pub(crate) fn murmur2(data: &[u8]) -> i32 {
     (h ^ (h >> 15)) as i32
 }
 
-/// The partition of a key among `partitions`: `(murmur2(key) & 0x7fffffff) % partitions`.
+/// Returns the partition for `key` in a topic with `partitions` partitions:
+/// `(murmur2(key) & 0x7fffffff) % partitions`.
 pub fn partition_of_key(key: &[u8], partitions: i32) -> PartitionIndex {
     assert!(partitions > 0, "a topic has at least one partition");
     PartitionIndex((murmur2(key) & 0x7fff_ffff) % partitions)
 }
 
-/// Where a producer puts the records of one topic.
+/// Chooses the partition for each record that a producer sends to one topic.
 #[derive(Clone, Debug)]
 pub struct Partitioner {
-    /// Bytes after which records without a key move on (`batch.size`).
+    /// The number of bytes after which records without a key switch to another partition (`batch.size`).
     sticky_bytes: usize,
     sticky: i32,
     sent_bytes: usize,
     state: u64,
 }
 
-/// Why a record has no partition.
+/// The error for a record whose requested partition does not exist, or whose topic has no partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("partition {partition} of a topic that has {partitions}")]
 pub struct NoSuchPartition {
-    /// What was asked for.
+    /// The requested partition, or −1 if the record requested none.
     pub partition: PartitionIndex,
-    /// How many there are.
+    /// The topic's partition count.
     pub partitions: i32,
 }
 
 impl Partitioner {
-    /// A partitioner that moves on after `sticky_bytes`; its choices follow from the seed.
+    /// Creates a partitioner that switches its sticky partition after `sticky_bytes` bytes. `seed` determines
+    /// its random choices.
     pub const fn new(sticky_bytes: usize, seed: u64) -> Self {
         Self { sticky_bytes, sticky: -1, sent_bytes: 0, state: seed }
     }
 
-    /// The partition of a record of `bytes` bytes, in a topic with `partitions` of them.
+    /// Chooses the partition for a record of `bytes` bytes, in a topic with `partitions` partitions.
     ///
-    /// An empty key is a key; only a missing one is not. Records without a key pass over partitions that nobody leads.
+    /// An empty key is hashed like any other key. Records without a key skip partitions that have no leader.
     pub fn partition(
         &mut self,
         asked: Option<PartitionIndex>,
@@ -94,7 +97,7 @@ impl Partitioner {
         if is_stale || self.sent_bytes >= self.sticky_bytes {
             let next = self.next(partitions);
             let mut from_there = (0..partitions).map(|n| (next + n) % partitions);
-            // If nobody leads any, the records wait.
+            // If no partition has a leader, choose one anyway: its records wait for a leader.
             self.sticky = from_there.find(|partition| is_led(PartitionIndex(*partition))).unwrap_or(next);
             self.sent_bytes = 0;
         }
@@ -102,7 +105,7 @@ impl Partitioner {
         PartitionIndex(self.sticky)
     }
 
-    /// Another partition than the present one, if there is one.
+    /// Picks a random partition other than the current sticky partition, unless that is the only one.
     fn next(&mut self, partitions: i32) -> i32 {
         self.state =
             self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -166,7 +169,7 @@ mod tests {
         for _ in 0..200 {
             let run: Vec<_> = (0..10).map(|_| p.partition(None, None, 10, 5, |_| true).unwrap()).collect();
             assert!(run.windows(2).all(|pair| pair[0] == pair[1]), "ten records of ten bytes stay together");
-            assert_ne!(Some(run[0]), last, "then it moves on");
+            assert_ne!(Some(run[0]), last, "the next batch uses another partition");
             last = Some(run[0]);
             seen[run[0].0 as usize] += 1;
         }
@@ -182,7 +185,7 @@ mod tests {
             seen[partition.0 as usize] += 1;
         }
         assert!(seen[1] == 0 && seen[3] == 0 && [0, 2, 4].iter().all(|n| seen[*n] > 20), "{seen:?}");
-        assert!(p.partition(None, None, 1, 5, |_| false).is_ok(), "they wait");
+        assert!(p.partition(None, None, 1, 5, |_| false).is_ok(), "a partition is chosen even if none has a leader");
         assert_eq!(p.partition(None, Some(b"abc"), 1, 12, |_| false), Ok(partition_of_key(b"abc", 12)));
     }
 

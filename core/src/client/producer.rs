@@ -1,11 +1,13 @@
-//! What a producer decides: which records share a batch, when a batch leaves, what a failure means for those behind
-//! it. No connection, no clock, no partitioner (see [`super::partitioner`]).
+//! The producer's decision logic: which records share a batch, when a batch is sent, and how a failure affects
+//! later batches. This module uses no connection, clock or partitioner (see [`super::partitioner`]).
 //!
-//! Records of one partition leave in the order pushed. Up to `in_flight_max` batches of a partition are under way at
-//! once. When one of them fails in a way that may pass, nothing more leaves until all that are under way are settled;
-//! then those that failed leave again, first and in their order. With a producer id the broker refuses what would
-//! break that order (KIP-98), so every batch keeps its sequence for all its attempts. A broker that does not know the
-//! producer yet takes any sequence (KIP-360), so until it does, one batch is under way alone.
+//! The records of a partition are sent in the order pushed, with up to `in_flight_max` batches in flight per
+//! partition. After a retriable failure, the partition sends nothing until all its in-flight batches have
+//! completed. The failed batches are then resent first, in their original order.
+//!
+//! With a producer id, the broker rejects batches that would break this order (KIP-98), so a batch uses the
+//! same sequence number in all attempts. A broker that does not know the producer yet accepts any sequence
+//! (KIP-360), so only one batch is in flight until the first has been appended.
 
 use crate::batch::{Builder, Compression, Header};
 use crate::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, Token};
@@ -17,23 +19,24 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How records become batches.
+/// A producer's settings for batching, retries and compression.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// A batch takes no more records beyond this size (`batch.size`); a single record may exceed it.
+    /// The maximum size of a batch in bytes (`batch.size`). A single record may exceed it.
     pub batch_bytes_max: usize,
     /// How long a batch that is not full waits for more records (`linger.ms`).
     pub linger: Duration,
-    /// Batches of one partition under way at once (`max.in.flight.requests.per.connection`).
+    /// The maximum number of in-flight batches per partition (`max.in.flight.requests.per.connection`).
     pub in_flight_max: usize,
-    /// How long a record may take, with all attempts (`delivery.timeout.ms`).
+    /// The time limit for delivering a record, including all retries (`delivery.timeout.ms`).
     pub delivery_max: Duration,
-    /// The pause before another attempt (`retry.backoff.ms`).
+    /// The delay before a failed batch is retried (`retry.backoff.ms`).
     pub retry_backoff: Duration,
     /// How batches are compressed (`compression.type`).
     pub compression: Compression,
-    /// Whether the first record that is given up is the last one sent, so that no later record is stored without it. A
-    /// broker whose disk is full is then a failure at once, and not something that passes.
+    /// Whether the producer stops sending after the first record that fails permanently, so that no later
+    /// record is stored without it. If set, a full disk on the broker fails the record at once instead of being
+    /// retried.
     pub stops_at_failure: bool,
 }
 
@@ -51,25 +54,25 @@ impl Default for Settings {
     }
 }
 
-/// How a broker without room for more records begins what it says of them. Clients take its error code for something that
-/// passes, as it is with a log that has failed.
+/// The prefix of the error message with which a broker rejects records when its disk is full. The error code is
+/// the same retriable code as for a failed log, so only the message distinguishes the two.
 pub const DISK_IS_FULL: &str = "the disk is full";
 
 /// A record to send.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord {
-    /// When it happened.
+    /// The record's timestamp (its create time).
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The record's key, if it has one.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The record's value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers.
+    /// The record's headers.
     pub headers: Vec<Header>,
 }
 
 impl NewRecord {
-    /// About what it takes in a batch.
+    /// Estimates the record's size in a batch, in bytes.
     pub fn size_bytes(&self) -> usize {
         let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|header| header.key.len() + len(&header.value) + 4);
@@ -77,38 +80,39 @@ impl NewRecord {
     }
 }
 
-/// A partition by its topic's name, as producers know it.
+/// Identifies a partition by topic name and partition index, as clients do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lane {
-    /// The topic.
+    /// The topic's name.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition's index within the topic.
     pub partition: PartitionIndex,
 }
 
-/// A batch's number within its producer.
+/// Identifies a batch among all batches of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId(pub u64);
 
-/// A batch to send now. Answer it with [`Accumulator::settle`].
+/// A batch that is ready to be sent. Report the result with [`RecordAccumulator::complete_batch`].
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// Where to.
+    /// The partition to which the batch must be sent.
     pub lane: Lane,
-    /// Its number.
+    /// The id under which the batch's result is reported.
     pub id: BatchId,
-    /// The sealed batch.
+    /// The encoded record batch.
     pub bytes: Bytes,
 }
 
-/// A broker's refusal of a batch.
+/// The error with which a broker rejected a produced batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProduceRefusal {
-    /// Its code.
+    /// The error code in the produce response.
     pub code: ErrorCode,
-    /// The broker's own words.
+    /// The broker's error message, if it sent one.
     pub message: Option<Arc<str>>,
-    /// The records at fault by their place in the batch, with what is wrong (KIP-467). Empty if it is not about some of them.
+    /// The error message for each invalid record, by its index in the batch (KIP-467). Empty if the error
+    /// applies to the entire batch.
     pub records: SortedMap<i32, Arc<str>>,
 }
 
@@ -133,7 +137,7 @@ impl ProduceRefusal {
         self.code == ErrorCode::KafkaStorageError && is_told
     }
 
-    /// What the record at this place in the batch is told, and whether it is at fault.
+    /// Returns the error message for the record at `index` in the batch, and whether that record is at fault.
     fn of_record(&self, index: i32) -> (Option<Arc<str>>, bool) {
         match self.records.get(&index) {
             Some(message) => (Some(message.clone()), true),
@@ -142,87 +146,95 @@ impl ProduceRefusal {
     }
 }
 
-/// What became of a batch that was to be sent.
+/// The result of one attempt to send a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendResult {
-    /// The broker has it.
+    /// The broker appended the batch.
     Appended {
-        /// The first record's offset; −1 if the broker does not say.
+        /// The offset of the batch's first record, or −1 if the broker did not report it.
         base_offset: Offset,
     },
-    /// It never left, for want of a leader or a connection.
+    /// The batch was not sent, because there was no leader or no connection.
     NotSent,
-    /// It left, and nobody knows what became of it.
+    /// The batch was sent but no response arrived, so it may have been appended.
     Unknown,
-    /// The broker refused it.
+    /// The broker rejected the batch.
     Refused(ProduceRefusal),
 }
 
-/// Why a record was given up, and whether it may be in the log nevertheless.
+/// The reason why a record could not be delivered, and whether it may be in the log nevertheless.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryError {
-    /// Why.
+    /// The reason why the delivery failed.
     pub cause: FailureCause,
-    /// Some attempt was never answered: the record may have been appended. If false, it was not.
+    /// Whether the outcome of some attempt is unknown, so that the record may have been appended. If `false`,
+    /// the record is certainly not in the log.
     pub may_be_appended: bool,
-    /// What the broker said of it; if its time ran out, what it said last.
+    /// The broker's error message for the record. After a timeout, this is the broker's last error for the
+    /// partition.
     pub message: Option<Arc<str>>,
-    /// False if the broker names other records of the same batch as the reason.
+    /// Whether this record may have caused the failure. `false` if the broker blames only other records of the
+    /// same batch.
     pub is_at_fault: bool,
 }
 
-/// Why a record was given up.
+/// The reason why a producer stopped trying to deliver a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureCause {
-    /// The broker refused its batch for good.
+    /// The broker rejected the record's batch with an error that is not retried.
     Refused(ErrorCode),
-    /// Its time ran out.
+    /// The record's delivery timeout expired.
     TimedOut,
-    /// A batch before it was lost, and one more attempt, under a new identity, could append it twice; or the producer
-    /// [stops](Settings::stops_at_failure) there.
+    /// Another batch failed permanently. Either a retry under a new producer identity could append this record
+    /// twice, or the producer [stops at the first failure](Settings::stops_at_failure).
     Abandoned,
 }
 
-/// A record's fate.
+/// The final result of producing one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// The token that was pushed with the record.
     pub token: Token,
-    /// Its offset (−1 if the broker does not say), or why it has none.
+    /// The record's offset (−1 if the broker did not report it), or the reason why the delivery failed.
     pub result: Result<Offset, DeliveryError>,
 }
 
-/// Gathers records into batches and follows each batch to its end.
+/// Collects a producer's records into batches, and tracks each batch until it is delivered or fails.
 #[derive(Debug)]
 pub struct Accumulator {
     settings: Settings,
     identity: Option<(ProducerId, ProducerEpoch)>,
-    /// Partitions with records that have no fate yet. Each step looks at all of them, so that no other may be here.
+    /// The partitions that have undelivered records. Every step iterates over this map, so idle partitions must
+    /// be removed from it.
     lanes: SortedMap<Lane, LaneState>,
-    /// The next sequences of the other partitions.
+    /// The next sequence number of each partition that has no undelivered records.
     sequences: SortedMap<Lane, Sequence>,
     batch_id_next: u64,
     buffered_bytes: usize,
-    /// A sequence was lost: nothing leaves until there is a new identity.
+    /// Whether a batch that had a sequence number failed permanently. Nothing is sent until the producer has a
+    /// new identity.
     is_broken: bool,
-    /// A record was given up, and nothing is sent after it.
+    /// Whether a record has failed permanently while `stops_at_failure` is set, so that nothing more is sent.
     has_stopped: bool,
     is_transactional: bool,
 }
 
+/// The unsent, in-flight and retrying batches of one partition.
 #[derive(Debug, Default)]
 struct LaneState {
-    /// Batches that never left, the last one open for more records. Sequences are given when they leave, so that one
-    /// whose time runs out here leaves no gap.
+    /// The batches that were never sent; the last one is open for more records. A batch receives its sequence
+    /// number when it is sent, so a batch that expires here leaves no gap.
     unsent: VecDeque<Unsent>,
-    /// Batches that failed and leave again, before all others.
+    /// The failed batches that must be resent before any other batch.
     retries: VecDeque<Batch>,
     in_flight: VecDeque<Batch>,
     sequence_next: Sequence,
-    /// The broker has a batch of this producer, so that it takes no other than the next.
+    /// Whether the broker has appended a batch of this producer, so that it accepts only the next sequence
+    /// number.
     is_known: bool,
     not_before: Instant,
-    /// Why the broker did not take the last batch that it answered.
+    /// The broker's last retriable rejection for this partition, reported if a record times out. Cleared by a
+    /// successful append.
     refusal: Option<ProduceRefusal>,
 }
 
@@ -241,14 +253,15 @@ struct Batch {
     tokens: Vec<Token>,
     since: Instant,
     size_bytes: usize,
-    /// It is under way no more, and waits for those that are.
+    /// Whether the last attempt failed. The batch stays in `in_flight` until the other in-flight batches have
+    /// completed.
     has_failed: bool,
-    /// Some attempt may have been appended.
+    /// Whether an earlier attempt may have appended the batch.
     may_be_appended: bool,
 }
 
 impl Accumulator {
-    /// A producer, idempotent if it has an identity.
+    /// Creates the accumulator of a producer, which is idempotent if it has an `identity`.
     pub fn new(settings: Settings, identity: Option<(ProducerId, ProducerEpoch)>) -> Self {
         Self {
             settings,
@@ -263,7 +276,8 @@ impl Accumulator {
         }
     }
 
-    /// The producer of one transaction, which is lost with the first record that is given up.
+    /// Creates the accumulator for one transaction. It stops at the first record that fails permanently,
+    /// because the transaction cannot commit then.
     pub fn of_transaction(settings: Settings, identity: (ProducerId, ProducerEpoch)) -> Self {
         Self {
             is_transactional: true,
@@ -271,18 +285,18 @@ impl Accumulator {
         }
     }
 
-    /// Bytes of records that are not yet delivered.
+    /// Returns the size of all undelivered records, in bytes.
     #[cfg(test)]
     pub(crate) const fn buffered_bytes(&self) -> usize {
         self.buffered_bytes
     }
 
-    /// Whether every record was delivered or given up.
+    /// Whether every record has been delivered or has failed permanently.
     pub fn is_empty(&self) -> bool {
         self.lanes.is_empty()
     }
 
-    /// Takes a record for `lane`. Its fate is told once, with `token`.
+    /// Adds a record to a batch for `partition`. Its result is reported exactly once, with `token`.
     pub fn push(&mut self, now: Instant, lane: &Lane, record: &NewRecord, token: Token) {
         let size_bytes = record.size_bytes();
         let state = match self.lanes.get_mut(lane) {
@@ -300,14 +314,15 @@ impl Accumulator {
             let builder = if self.is_transactional { builder.transactional() } else { builder };
             state.unsent.push_back(Unsent { builder, tokens: Vec::new(), since: now, size_bytes: 0 });
         }
-        let open = state.unsent.back_mut().expect("just put there");
+        let open = state.unsent.back_mut().expect("an open batch exists");
         open.builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
         open.tokens.push(token);
         open.size_bytes += size_bytes;
         self.buffered_bytes += size_bytes;
     }
 
-    /// The batches that may leave now. `flushes` does not wait for the linger time.
+    /// Returns the batches that can be sent now, and marks them as in flight. With `flush`, batches do not wait
+    /// for the linger time.
     pub fn take_ready(&mut self, now: Instant, flushes: bool) -> Vec<Outgoing> {
         let mut ready = Vec::new();
         if self.is_broken || self.has_stopped {
@@ -324,7 +339,8 @@ impl Accumulator {
         ready
     }
 
-    /// Hears what became of a batch, and tells what became of its records.
+    /// Handles the result of an attempt to send a batch. Returns the final results of its records, or nothing
+    /// if the batch will be retried.
     pub fn settle(&mut self, now: Instant, lane: &Lane, id: BatchId, outcome: SendResult) -> Vec<Delivery> {
         let Some(state) = self.lanes.get_mut(lane) else { return Vec::new() };
         let Some(at) = state.in_flight.iter().position(|batch| batch.id == id && !batch.has_failed) else {
@@ -334,7 +350,8 @@ impl Accumulator {
             SendResult::Appended { .. } => false,
             SendResult::NotSent | SendResult::Unknown => true,
             SendResult::Refused(refusal) => match refusal.code {
-                // Those before it failed or are still under way: it was only early.
+                // Retriable only if earlier batches have failed or are still in flight: then this batch merely
+                // arrived too early.
                 ErrorCode::OutOfOrderSequenceNumber => at > 0,
                 _ if self.settings.stops_at_failure && refusal.is_of_full_disk() => false,
                 code => code.is_retriable(),
@@ -349,16 +366,16 @@ impl Accumulator {
                 state.refusal = Some(refusal);
             }
         } else {
-            let batch = state.in_flight.remove(at).expect("its place was just found");
+            let batch = state.in_flight.remove(at).expect("the index was just found");
             self.buffered_bytes -= batch.size_bytes;
             let result = match outcome {
                 SendResult::Appended { base_offset } => Ok(base_offset),
-                // The broker has it already (and, that long ago, forgot where).
+                // The broker appended the batch earlier, and no longer remembers its offset.
                 SendResult::Refused(ProduceRefusal { code: ErrorCode::DuplicateSequenceNumber, .. }) => {
                     Ok(Offset(-1))
                 }
                 SendResult::Refused(refusal) => Err((FailureCause::Refused(refusal.code), Some(refusal))),
-                SendResult::NotSent | SendResult::Unknown => unreachable!("these may pass"),
+                SendResult::NotSent | SendResult::Unknown => unreachable!("these results are retriable"),
             };
             match &result {
                 Ok(_) => (state.is_known, state.refusal) = (true, None),
@@ -377,15 +394,15 @@ impl Accumulator {
         deliveries
     }
 
-    /// Puts away the partitions whose records all have their fate.
+    /// Removes the partitions that have no undelivered records, and saves their next sequence numbers.
     fn put_away(&mut self) {
         for (lane, state) in self.lanes.take_if(|_, state| state.is_empty()) {
             self.sequences.insert(lane, state.sequence_next);
         }
     }
 
-    /// Gives up what has taken too long, and everything once the producer has stopped. Call when
-    /// [`Accumulator::next_timeout`] is due.
+    /// Fails the queued records whose delivery timeout has expired, or all queued records if the producer has
+    /// stopped. Call it when [`RecordAccumulator::next_timeout`] is due.
     pub fn handle_timeout(&mut self, now: Instant) -> Vec<Delivery> {
         let mut given_up = self.give_up(now);
         if self.settings.stops_at_failure && !self.has_stopped && !given_up.is_empty() {
@@ -422,7 +439,7 @@ impl Accumulator {
         deliveries
     }
 
-    /// When something is due without any input: a linger time, a pause before a retry, a record's time.
+    /// Returns the earliest time at which a linger time, a retry backoff or a delivery timeout ends.
     pub fn next_timeout(&self) -> Option<Instant> {
         let of_lane = |state: &LaneState| {
             let oldest = [state.retries.front().map(|b| b.since), state.unsent.front().map(|u| u.since)];
@@ -438,14 +455,16 @@ impl Accumulator {
         self.lanes.values().filter_map(of_lane).min()
     }
 
-    /// Whether a new identity is needed, and nothing is under way any more that would mix with it.
+    /// Whether the producer needs a new identity because of a sequence gap, and no batch with the old identity
+    /// is still in flight.
     pub fn wants_identity(&self) -> bool {
         self.is_broken && !self.has_stopped && self.lanes.values().all(|state| state.in_flight.is_empty())
     }
 
-    /// Begins anew with another identity: sequences start over. Batches that left under the old one are given up.
+    /// Switches to a new producer identity, and restarts all sequence numbers at 0. Fails the batches that were
+    /// sent under the old identity, and returns their records' results.
     pub fn renew_identity(&mut self, identity: (ProducerId, ProducerEpoch)) -> Vec<Delivery> {
-        assert!(self.wants_identity(), "batches are under way with the old identity");
+        assert!(self.wants_identity(), "batches are in flight with the old identity");
         let mut deliveries = Vec::new();
         for state in self.lanes.values_mut() {
             (state.sequence_next, state.is_known) = (Sequence(0), false);
@@ -463,7 +482,7 @@ impl Accumulator {
 }
 
 impl LaneState {
-    /// Whether every record has its fate.
+    /// Whether the partition has no unsent, in-flight or retrying batches.
     fn is_empty(&self) -> bool {
         self.unsent.is_empty() && self.retries.is_empty() && self.in_flight.is_empty()
     }
@@ -511,7 +530,8 @@ impl LaneState {
         })
     }
 
-    /// Once all that were under way are settled, those that failed go first.
+    /// Moves the in-flight batches to the front of the retry queue and starts the backoff, once all of them
+    /// have failed.
     fn requeue_failed(&mut self, now: Instant, backoff: Duration) {
         if self.in_flight.is_empty() || !self.in_flight.iter().all(|batch| batch.has_failed) {
             return;
@@ -529,9 +549,10 @@ impl SendResult {
         match self {
             Self::Unknown => true,
             Self::Refused(refusal) => match refusal.code {
-                // A batch in the leader's log that too few replicas have in time.
+                // The batch may be in the leader's log although too few replicas acknowledged it in time.
                 ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend => true,
-                // A log may fail while its batches wait for followers. Only a full disk refuses before it appends.
+                // A log can fail while appended batches wait for followers. Only a full disk is certain to
+                // reject a batch before the append.
                 ErrorCode::KafkaStorageError => !refusal.is_of_full_disk(),
                 _ => false,
             },
@@ -558,7 +579,7 @@ impl Batch {
     }
 }
 
-/// The same fate for all records of a batch, each with what the broker said of it.
+/// Returns a failed result for every record of a batch, each with the broker's error message for that record.
 fn failed(
     tokens: Vec<Token>,
     cause: FailureCause,

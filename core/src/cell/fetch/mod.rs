@@ -1,17 +1,19 @@
-//! The cell of a client's fetch, from its beginning to its reply.
+//! The cell of a client's Fetch request, from its start to its reply.
 //!
 //! ```text
-//!  FetchHome::begin ──▶ advance ──▶ read what has news ──▶ enough, an error, or no more time ──▶ reply
-//!                          ▲                 └─▶ too little: watches at the partitions       ▲
-//!                          └───── fired ◀──────────────────────┴──────────▶ expire ──────────┘
+//!  FetchScope::start ──▶ advance ──▶ read changed partitions ──▶ enough data, error or deadline ──▶ reply
+//!                           ▲                 └─▶ too little data: watch the partitions              ▲
+//!                           └── watch fires ◀──────────────────────┴──────────▶ expire ──────────────┘
 //! ```
 //!
-//! The host lends a [`Readable`], which reaches the partitions, each behind its own lock. It carries a [`FetchStep`] out after
-//! it has released the fetch's lock, because a watch may fire while it is being set. Records never pass through here.
+//! The host provides a [`FetchHost`], which accesses the partitions, each under its own lock. The host acts on
+//! a [`FetchStepOutput`] only after releasing the fetch's lock, because a watch may fire while it is being
+//! registered. Record data never passes through this module.
 //!
-//! A read of records that lie only in the object store may answer "later" ([`Origin`]). The fetch then answers with what its
-//! other partitions have. If they have nothing, it waits for the store until [`FetchWanted::store_deadline`], whether
-//! `max.wait.ms` is longer or shorter, as in Kafka. So a client that does not want to wait cannot ask in a busy loop.
+//! A read of records that exist only in the object store may be pending ([`RecordSource`]). The fetch then
+//! replies with the data of its other partitions. If they have none, it waits for the store until
+//! [`FetchParams::store_deadline`], regardless of `max.wait.ms`, as Kafka does. This prevents a client with a
+//! short wait from polling in a busy loop.
 
 mod session;
 
@@ -25,23 +27,23 @@ use crate::replica::{FetchBounds, FetchFrom, Isolation};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
-/// The partitions of a broker, as one fetch uses them.
+/// The interface through which one client fetch reads the broker's partitions.
 pub trait Readable {
-    /// A partition that was found.
+    /// A handle to a partition on this broker.
     type Partition;
-    /// Where batches lie.
+    /// The location of the batches to send.
     type Records;
 
-    /// The time. Reading may take some.
+    /// Returns the current time, which can advance while partitions are read.
     fn now(&self) -> Instant;
 
-    /// Finds a partition that the client names.
+    /// Looks up a partition that the client requested.
     fn find(&self, wanted: &FetchPartition) -> Result<Self::Partition, ErrorCode>;
 
-    /// A replica that has `offset` and is nearer to the client (KIP-392).
+    /// Returns a replica that contains `offset` and is closer to the client, if there is one (KIP-392).
     fn preferred(&self, partition: &Self::Partition, offset: Offset) -> Option<BrokerId>;
 
-    /// Asks a partition what it has.
+    /// Plans a read of `partition` at `from`, within `limit`.
     fn read(
         &mut self,
         partition: &Self::Partition,
@@ -50,75 +52,81 @@ pub trait Readable {
     ) -> Result<PartitionRead<Self::Records>, ErrorCode>;
 }
 
-/// What a request asks for beside partitions.
+/// The parameters of a Fetch request, other than its partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchWanted {
-    /// Which records it may see.
+    /// The isolation level, which determines the records that the client may read.
     pub isolation: Isolation,
-    /// Whether a follower may answer.
+    /// Whether a follower may serve the fetch.
     pub from_follower: bool,
-    /// It waits for so many bytes.
+    /// The number of bytes that must be available for the fetch to reply before its deadline.
     pub bytes_min: i32,
-    /// It takes so many at most.
+    /// The request's limit on the size of the reply, in bytes.
     pub request_bytes_max: i32,
-    /// The broker's `fetch.max.bytes`.
+    /// The broker's limit on the size of the reply (`fetch.max.bytes`).
     pub broker_bytes_max: usize,
-    /// It waits until then.
+    /// The time at which the fetch stops waiting for `bytes_min` bytes.
     pub deadline: Instant,
-    /// It waits for the object store until then (`remote.fetch.max.wait.ms`).
+    /// The time at which the fetch stops waiting for the object store (`remote.fetch.max.wait.ms`).
     pub store_deadline: Instant,
 }
 
-/// Where the records of a read come from.
+/// Where the records of a partition read come from and, for the object store, whether they are available.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Origin {
-    /// From the disk.
+    /// The records are on the local disk.
     #[default]
     Disk,
-    /// From the object store. They take up memory that other readers wait for, so the fetch does not wait for more.
+    /// The records were read from the object store. They occupy memory that other readers wait for, so the
+    /// fetch replies without waiting for more.
     Store,
-    /// From the object store, which has not answered yet. The read has no records.
+    /// The read from the object store is still pending, so there are no records yet.
     Later,
-    /// From the object store, which fails. The client gets KAFKA_STORAGE_ERROR, but not at once: it would ask again at once.
+    /// The read from the object store failed. The client receives KAFKA_STORAGE_ERROR after a delay, because it
+    /// would otherwise retry in a busy loop.
     StoreFails,
 }
 
-/// What a watch waits for.
+/// The event for which a fetch's watch on a partition waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// Records beyond this offset.
+    /// The partition has readable records beyond this offset.
     Records(Offset),
-    /// The object store's answer to a read at this offset. It may have come since the read: after setting the watch, the host
-    /// checks that the read still waits.
+    /// The object store has completed the read at this offset. It may already have completed, so the host must
+    /// check that the read is still pending after it registers the watch.
     Store(Offset),
 }
 
-/// What a partition has for a client.
+/// The result of reading one partition for a client's fetch. `R` locates the batches.
 #[derive(Debug)]
 pub struct PartitionRead<R> {
-    /// What the client may know of the partition.
+    /// The partition's offsets as visible to the client, such as the high watermark and the log start.
     pub bounds: FetchBounds,
-    /// The batches.
+    /// The location of the batches to send.
     pub records: R,
-    /// Their size.
+    /// The size of the batches to send, in bytes.
     pub bytes: usize,
-    /// What there was within the limit, with the part of a batch that was left out.
+    /// The bytes available within the size limit, including the part of a last batch that was omitted because
+    /// it did not fit.
     pub bytes_there: usize,
-    /// The replica that the client is to ask instead.
+    /// The replica from which the client should fetch instead (KIP-392).
     pub preferred: Option<BrokerId>,
-    /// Where the records come from.
+    /// Whether the records come from the local disk or the object store.
     pub origin: Origin,
 }
 
 impl<R> PartitionRead<R> {
-    /// Whether the client is to be told at once.
+    /// Whether the client must receive this result at once, because it reports a diverging epoch or a preferred
+    /// replica.
     const fn is_urgent(&self) -> bool {
         self.bounds.diverging.is_some() || self.preferred.is_some()
     }
 }
 
 impl FetchBounds {
-    /// The offset that a waiting fetch watches. A read ends before lost records, and a watch there would fire at once, each time.
+    /// Returns the offset beyond which new records wake a waiting fetch: the readable end of the partition. The
+    /// end of the read is unsuitable, because a read stops before lost records, and a watch there would always
+    /// fire at once.
     pub fn news_beyond(&self, isolation: Isolation) -> Offset {
         let readable_end = match isolation {
             Isolation::ReadUncommitted => self.high_watermark,
@@ -130,61 +138,66 @@ impl FetchBounds {
 
 type ReadResult<R> = Result<PartitionRead<R>, ErrorCode>;
 
-/// The reply to a fetch.
+/// The reply to a client's fetch. `R` locates the batches.
 #[derive(Debug)]
 pub struct FetchReply<R> {
-    /// The session's id; 0 for none.
+    /// The fetch session's id, or 0 if the fetch has no session.
     pub session_id: i32,
-    /// The partitions that have something to tell.
+    /// The result of each partition in the reply. An incremental fetch omits unchanged partitions.
     pub answers: Vec<(FetchPartition, ReadResult<R>)>,
 }
 
-/// A watch that is to be set. Its session hears where it is and when it fires; without one, its fetch does.
+/// A watch that the host must register on a partition. The host reports its handle and its firing to the fetch
+/// session, or to the fetch itself if there is no session.
 #[derive(Debug)]
 pub struct ToWatch<P> {
-    /// Where.
+    /// The partition to watch.
     pub partition: P,
-    /// What it waits for.
+    /// The event that fires the watch.
     pub awaited: Awaited,
-    /// For which place, in which setting.
+    /// The partition's slot in the fetch set, and the number that distinguishes this watch from earlier watches
+    /// of that slot.
     pub place: (Slot, WatchNumber),
 }
 
-/// What a step leaves to the host, to be done without any lock.
+/// The results of one step of a fetch, which the host acts on without holding any lock.
 #[derive(Debug)]
 #[must_use]
 pub struct FetchStep<P, R, W> {
-    /// Watches to remove.
+    /// The watches that the host must remove.
     pub unwatch: Vec<W>,
-    /// The reply, or the error of the whole fetch. One step has it.
+    /// The reply, or the error of the entire fetch. Set in at most one step of a fetch.
     pub reply: Option<Result<FetchReply<R>, ErrorCode>>,
-    /// Watches to set, also after a reply: a session goes on listening.
+    /// The watches that the host must register. They can accompany a reply, because a session watches its
+    /// partitions between fetches.
     pub watch: Vec<ToWatch<P>>,
-    /// The fetch has begun to wait for the object store: call [`FetchCell::expire`] at this time, too.
+    /// An additional time at which the host must call [`FetchCell::expire`]. Set when the fetch starts to wait
+    /// for the object store.
     pub expire_at: Option<Instant>,
 }
 
-/// A partition that was read, and what would be news of it.
+/// A partition that was read, with its slot and the condition for a watch on it.
 type Seen<P> = (Slot, P, Awaited);
 
-/// A fetch that is not answered yet. `R` is where batches lie.
+/// A client's fetch that has not replied yet. `R` locates the batches.
 #[derive(Debug)]
 pub struct FetchCell<S: SessionLock, R> {
     home: FetchHome<S>,
     found: Found<R>,
     is_over: bool,
-    /// Whether the host knows of the deadline for the object store.
+    /// Whether the cell has already asked the host to set a timer for the object store deadline.
     is_store_deadline_told: bool,
 }
 
 impl<S: SessionLock, R: Default> FetchCell<S, R> {
-    /// A fetch that has read nothing yet.
+    /// Creates a fetch that has not read any partition yet.
     pub fn new(home: FetchHome<S>, wanted: FetchWanted) -> Self {
         let (session_id, is_full) = match &home {
             FetchHome::Own(_) => (0, true),
             FetchHome::Session { id, is_full, .. } => (id.0, *is_full),
         };
-        // No reply ever has more, so that is enough; a fetch of nothing still waits for something.
+        // Cap the minimum at the size limit, which no reply exceeds. A fetch with a limit of zero still waits
+        // for one byte.
         let most = i32::try_from(wanted.broker_bytes_max).unwrap_or(i32::MAX);
         let bytes_max = wanted.request_bytes_max.min(most).max(1);
         let wait = FetchWait::new(wanted.bytes_min.min(bytes_max), wanted.deadline);
@@ -200,7 +213,8 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         Self { home, found, is_over: false, is_store_deadline_told: false }
     }
 
-    /// Reads what has news, and replies if that is enough. Otherwise `me` is what the next watch that fires gives back.
+    /// Reads the partitions that have changed, and replies if the fetch is complete. Otherwise stores
+    /// `this_fetch`, which is returned to the host when the next watch fires.
     pub fn advance<H: Readable<Records = R>>(
         &mut self,
         host: &mut H,
@@ -229,7 +243,8 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
             let mut seen = found.read(host, std::mem::take(&mut work), count);
             let is_due = found.is_due(host.now());
             if is_due {
-                // A session goes on listening at what is quiet; what has records is read again anyway.
+                // A session continues to watch idle partitions. Partitions with records need no watch, because
+                // the next fetch reads them anyway.
                 seen.retain(|(slot, ..)| home.session().is_some() && found.is_quiet(*slot));
             }
             let reply = home.with_current(|cell| {
@@ -242,7 +257,8 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
                 if is_due {
                     return Some(found.reply(cell));
                 }
-                // A watch that fired during the read found nobody to wake. Each fires once, so this ends.
+                // A watch that fired during the read had no waiting fetch to wake. Each watch fires once, so
+                // this loop terminates.
                 work = cell.set.take_dirty();
                 cell.waiting = me.take_if(|_| work.is_empty());
                 None
@@ -253,7 +269,8 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         }
     }
 
-    /// The deadline `at` has passed: replies with what there is, unless the fetch waits for its other deadline.
+    /// Handles the timer for `at`: replies with the data read so far, unless the fetch must wait for its other
+    /// deadline (the regular one or the object store's).
     pub fn expire<P>(&mut self, at: Instant) -> FetchStep<P, R, S::Watch> {
         let is_due = !self.is_over && self.found.is_due(at);
         let reply = is_due.then(|| self.home.with_current(|cell| self.found.reply(cell)));
@@ -274,26 +291,27 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         FetchStep { unwatch, reply, watch, expire_at }
     }
 
-    /// Nobody waits for the reply any more. The watches that are to be removed.
+    /// Ends the fetch, because it has replied or the client no longer waits. Returns the watches that the host
+    /// must remove.
     #[must_use]
     pub fn end(&mut self) -> Vec<S::Watch> {
         self.is_over = true;
         self.home.leave()
     }
 
-    /// As [`FetchSessionCell::watched`].
+    /// Stores the handle of a registered watch; see [`FetchSessionCell::register_watch`].
     #[must_use]
     pub fn watched(&mut self, place: (Slot, WatchNumber), watch: S::Watch) -> Option<S::Watch> {
         self.home.with(|cell| cell.watched(place, watch))
     }
 
-    /// As [`FetchSessionCell::fired`].
+    /// Handles a fired watch, and returns the fetch to advance; see [`FetchSessionCell::handle_watch_fired`].
     pub fn fired(&mut self, place: (Slot, WatchNumber)) -> Option<S::Fetch> {
         self.home.with(|cell| cell.fired(place))
     }
 }
 
-/// What a fetch has read so far.
+/// The partition results that a fetch has collected so far, and the state that decides when it replies.
 #[derive(Debug)]
 struct Found<R> {
     wanted: FetchWanted,
@@ -301,14 +319,16 @@ struct Found<R> {
     is_full: bool,
     wait: FetchWait,
     outcomes: SortedMap<Slot, (FetchPartition, ReadResult<R>)>,
-    /// The partitions for which the object store has not answered yet, or fails.
+    /// The slots of partitions whose read from the object store is pending or has failed.
     at_store: SortedSet<Slot>,
-    /// Whether it has read before: what is unknown from then on was there until now.
+    /// Whether the fetch has completed its first read. A partition that is unknown in a later read has just
+    /// disappeared, which ends the wait.
     was_read: bool,
 }
 
 impl<R: Default> Found<R> {
-    /// Reads some of the fetch's `count` partitions, within what the others leave of the reply.
+    /// Reads the partitions in `dirty`, within the size budget that the other partitions' results leave.
+    /// `count` is the fetch's total number of partitions. Returns the partitions that can be watched.
     fn read<H: Readable<Records = R>>(
         &mut self,
         host: &mut H,
@@ -351,11 +371,12 @@ impl<R: Default> Found<R> {
                 },
                 _ => self.wait.hurry(),
             }
-            // A consumer that waits for as much as it takes at once has that, though a part of a batch is left out.
+            // Count the omitted part of a batch too. Otherwise a consumer whose minimum equals its maximum
+            // would never reach the minimum.
             self.wait.read(slot, outcome.as_ref().map_or(0, |read| read.bytes_there));
             self.outcomes.insert(slot, (wanted, outcome));
         }
-        // What is not known does not keep the fetch from waiting for the others, if there are any.
+        // Unknown partitions end the wait only if all of the fetch's partitions are unknown.
         if unknown == count {
             self.wait.hurry();
         }
@@ -394,7 +415,7 @@ impl<R: Default> Found<R> {
         Ok(read)
     }
 
-    /// Whether the fetch is to be answered now.
+    /// Whether the fetch must reply now.
     fn is_due(&self, now: Instant) -> bool {
         if self.at_store.is_empty() {
             return self.wait.is_due(now);
@@ -403,14 +424,15 @@ impl<R: Default> Found<R> {
         now >= self.wanted.store_deadline || (has_something && self.wait.is_due(now))
     }
 
-    /// Whether the partition was read and had nothing to give.
+    /// Whether the partition in `slot` was read from the local disk and had neither records nor an urgent
+    /// result.
     fn is_quiet(&self, slot: Slot) -> bool {
         let is_quiet =
             |read: &PartitionRead<R>| read.bytes == 0 && !read.is_urgent() && read.origin == Origin::Disk;
         matches!(self.outcomes.get(&slot), Some((_, Ok(read))) if is_quiet(read))
     }
 
-    /// The reply, of which the session remembers what it has told.
+    /// Builds the reply, and records in the session which offsets it reports for each partition.
     fn reply<S: SessionLock>(&mut self, cell: &mut FetchSessionCell<S>) -> FetchReply<R> {
         cell.waiting = None;
         let mut answers = Vec::with_capacity(self.outcomes.len());
@@ -426,7 +448,7 @@ impl<R: Default> Found<R> {
     }
 }
 
-/// What the session remembers of an answer.
+/// Summarises a partition's read result for the fetch session, which uses the summary to detect changes.
 fn told_of<R>(wanted: &FetchPartition, outcome: &ReadResult<R>) -> Answer {
     match outcome {
         Err(_) => Answer {

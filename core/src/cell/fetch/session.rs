@@ -1,8 +1,9 @@
-//! The cell of a client's fetch session: its partitions, the watches that stay at them between two fetches, and the fetch that
-//! waits for their news.
+//! The cell of a client's fetch session: its partitions, the watches that remain on them between fetches, and
+//! the fetch that is waiting for updates.
 //!
-//! Each session lies behind a lock of its own, which the host lends ([`SessionLock`]). A fetch needs the list of all
-//! [`Sessions`] once, to find its session; a watch never needs it. Nobody reads a partition under either lock.
+//! Each session has its own lock, which the host provides ([`SessionLock`]). A fetch locks the table of all
+//! [`Sessions`] once, to find its session; a watch never locks that table. Partitions are never read while
+//! either lock is held.
 
 use super::Awaited;
 use crate::error_code::ErrorCode;
@@ -17,31 +18,33 @@ use crate::time::Instant;
 use std::fmt::Debug;
 use std::ops::DerefMut;
 
-/// The way to one session's cell. The list of sessions, the session's fetch and its watches each have a clone.
+/// A shared handle to a fetch session's cell and its lock. The session table, the session's current fetch and
+/// its watches each hold a clone.
 pub trait SessionLock: Clone + Debug {
-    /// What removes a watch.
+    /// The handle that removes a watch from a partition.
     type Watch: Debug;
-    /// What finds a fetch that waits.
+    /// The handle with which the host finds a waiting fetch to wake it.
     type Fetch: Debug;
 
-    /// Puts a cell behind a lock.
+    /// Wraps `cell` in a new lock.
     fn new(cell: FetchSessionCell<Self>) -> Self;
 
-    /// Takes a step under the lock.
+    /// Runs `step` under the session's lock.
     fn with<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T;
 }
 
-/// Partitions with their watches: those of a session, or of one fetch without session.
+/// The partitions of a fetch session, or of a single sessionless fetch, together with their watches.
 #[derive(Debug)]
 pub struct FetchSessionCell<S: SessionLock> {
     pub(super) set: FetchSet,
-    /// The epoch of the latest fetch. `None` if this is no session, or none any more.
+    /// The session epoch of the latest fetch. `None` for a sessionless fetch or a closed session.
     epoch: Option<i32>,
-    /// Where each armed slot's watch is. `None` while it is being set.
+    /// The handle of the watch for each armed slot. The handle is `None` while the host is still registering
+    /// the watch.
     watches: SlotWatches<Slot, Option<S::Watch>>,
-    /// The slots whose latest watch was one for the object store.
+    /// The slots whose latest watch waits for a read from the object store.
     watching_store: SortedSet<Slot>,
-    /// The fetch that has read all news, and waits for more.
+    /// The fetch that has read all changed partitions, and waits for a watch to fire.
     pub(super) waiting: Option<S::Fetch>,
 }
 
@@ -50,8 +53,11 @@ impl<S: SessionLock> FetchSessionCell<S> {
         Self { set, epoch, watches: SlotWatches::default(), watching_store: SortedSet::new(), waiting: None }
     }
 
-    /// The number of the watch that is to be set at a slot now, unless one of this kind is there. One of the other kind goes
-    /// into `replaced`: the client has moved its position between the end of the log and the object store.
+    /// Arms `slot`, and returns the number of the watch that the host must register. Returns `None` if the slot
+    /// already has a watch of the same kind.
+    ///
+    /// A watch of the other kind is moved to `replaced`. This happens when the client seeks between the local
+    /// log and the object store.
     pub(super) fn arm(
         &mut self,
         slot: Slot,
@@ -73,7 +79,8 @@ impl<S: SessionLock> FetchSessionCell<S> {
         Some(number)
     }
 
-    /// Remembers where a watch is. It comes back, to be removed, if it has fired or nobody needs it any more.
+    /// Stores the handle of a watch that the host has registered. Returns the handle for removal if the watch
+    /// has already fired or is no longer needed.
     #[must_use]
     pub fn watched(&mut self, (slot, number): (Slot, WatchNumber), watch: S::Watch) -> Option<S::Watch> {
         match self.watches.get_mut(slot, number) {
@@ -82,10 +89,11 @@ impl<S: SessionLock> FetchSessionCell<S> {
         }
     }
 
-    /// A watch has fired. The fetch that is to advance, if one waits. One that is reading finds the news by itself.
+    /// Marks the slot of a fired watch as changed. Returns the waiting fetch, if any, which the host must
+    /// advance. A fetch that is currently reading detects the change itself.
     pub fn fired(&mut self, (slot, number): (Slot, WatchNumber)) -> Option<S::Fetch> {
         if !self.watches.fired(slot, number) {
-            return None; // the place is another's by now, and has a watch of its own if it needs one
+            return None; // stale watch: the slot was reused, and has its own watch if it needs one
         }
         self.set.wake(slot);
         self.waiting.take()
@@ -123,26 +131,27 @@ impl<S: SessionLock> SessionSet for S {
     }
 }
 
-/// Whose partitions a fetch reads.
+/// The owner of the partitions that a fetch reads: the request itself, or a fetch session.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a box would cost each fetch without a session an allocation")]
 pub enum FetchHome<S: SessionLock> {
-    /// The request's own. Their watches end with the fetch.
+    /// The fetch has no session and owns its partitions. Their watches end with the fetch.
     Own(FetchSessionCell<S>),
     Session {
-        /// The way to it.
+        /// The handle to the session's cell.
         session: S,
         id: SessionId,
-        /// The epoch that it must still have.
+        /// The session epoch of this fetch. The fetch fails if the session has moved to another epoch.
         epoch: i32,
-        /// Whether all partitions are answered, or those with news.
+        /// Whether the reply lists all partitions (a full fetch), or only the changed ones (an incremental
+        /// fetch).
         is_full: bool,
     },
 }
 
 impl<S: SessionLock> FetchHome<S> {
-    /// Starts a fetch; see [`Sessions::begin`]. The host removes the watches in `released`, also after an error.
-    /// `sessions` locks the list, if the request needs it.
+    /// Starts a fetch; see [`Sessions::begin`]. `sessions` locks the session table, and is called only if the
+    /// request needs it. The host must remove the watches in `released`, even after an error.
     pub fn begin<L: DerefMut<Target = Sessions<S>>>(
         sessions: impl FnOnce() -> L,
         now: Instant,
@@ -163,7 +172,7 @@ impl<S: SessionLock> FetchHome<S> {
         })
     }
 
-    /// The session, if there is one.
+    /// Returns the fetch's session, or `None` for a sessionless fetch.
     pub const fn session(&self) -> Option<&S> {
         match self {
             Self::Own(_) => None,
@@ -171,7 +180,7 @@ impl<S: SessionLock> FetchHome<S> {
         }
     }
 
-    /// Uses the partitions, whichever fetch they belong to by now.
+    /// Runs `step` on the cell with the partitions, even if the session has moved on to a later fetch.
     pub(super) fn with<T>(&mut self, step: impl FnOnce(&mut FetchSessionCell<S>) -> T) -> T {
         match self {
             Self::Own(cell) => step(cell),
@@ -179,7 +188,8 @@ impl<S: SessionLock> FetchHome<S> {
         }
     }
 
-    /// Uses the partitions, unless the session is gone or has begun a later fetch.
+    /// Runs `step` on the cell with the partitions. Fails if the session was closed or has started a later
+    /// fetch.
     pub(super) fn with_current<T>(
         &mut self,
         step: impl FnOnce(&mut FetchSessionCell<S>) -> T,
@@ -196,7 +206,8 @@ impl<S: SessionLock> FetchHome<S> {
         }
     }
 
-    /// The fetch is over. The watches that end with it.
+    /// Ends the fetch. Returns the watches to remove: all watches of a sessionless fetch, and none of a
+    /// session.
     pub(super) fn leave(&mut self) -> Vec<S::Watch> {
         let mut released = Vec::new();
         if let Self::Own(cell) = self {

@@ -1,4 +1,4 @@
-//! Stories of fetches and their sessions, at a broker whose records are one byte each.
+//! Tests of fetches and fetch sessions against a mock broker whose records are one byte each.
 
 use super::*;
 use crate::fetch::{SessionRequest, Sessions, SessionsLimits, TopicKey};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 type Place = (Slot, WatchNumber);
 type Fetch = FetchCell<Session, ()>;
-/// The bytes or the error of each partition in a reply.
+/// A reply reduced to each partition's index and its byte count or error, or the error of the entire fetch.
 type Told = Result<Vec<(i32, Result<usize, ErrorCode>)>, ErrorCode>;
 
 const NO_SESSION: i32 = -1;
@@ -34,21 +34,21 @@ impl SessionLock for Session {
     }
 }
 
-/// Partitions 0 and 1, and one client.
+/// A mock broker with partitions 0 and 1, which serves a single client.
 struct Broker {
     sessions: Sessions<Session>,
-    /// How often the list of sessions was asked for.
+    /// How often a fetch has locked the session table.
     locks: usize,
     session_id: i32,
     ends: SortedMap<i32, i64>,
-    /// Where lost records begin.
+    /// The offset at which lost records start, and at which reads therefore stop.
     gap: Option<Offset>,
     watches: SortedMap<i32, Place>,
     reads: Vec<i32>,
     preferred: Option<BrokerId>,
-    /// The partitions whose records are not on the disk.
+    /// The record source of each partition. Partitions without an entry are read from disk.
     origins: SortedMap<i32, Origin>,
-    /// Another thread appends to this partition of this session during the next read.
+    /// A partition to append to during the next read, and the session to notify. Simulates another thread.
     meanwhile: Option<(i32, Session)>,
 }
 
@@ -76,7 +76,7 @@ impl Readable for Broker {
             assert_eq!(
                 session.with(|cell| cell.fired(place)),
                 None,
-                "nobody waits for the lock of a fetch that reads"
+                "a fetch that is reading is not woken"
             );
         }
         self.reads.push(*index);
@@ -113,7 +113,8 @@ impl Broker {
         }
     }
 
-    /// The client has a session of both partitions, whose first fetch found nothing.
+    /// Creates a broker whose client has a session with both partitions. The session's first fetch returned no
+    /// records.
     fn with_session() -> Self {
         let mut broker = Self::new();
         let mut first = broker.begin(0, &[0, 1], &[], 0);
@@ -122,7 +123,7 @@ impl Broker {
         broker
     }
 
-    /// A fetch from offset 0 on, with room for ten bytes.
+    /// Starts a fetch from offset 0 whose reply is limited to ten bytes.
     fn begin(&mut self, epoch: i32, named: &[i32], forgotten: &[i32], bytes_min: i32) -> Fetch {
         let topic = TopicKey::Name("t".into());
         let named = named.iter().map(|index| FetchPartition {
@@ -171,7 +172,7 @@ impl Broker {
     fn carry_out(&mut self, fetch: &mut Fetch, step: FetchStep<i32, (), i32>) -> Option<Told> {
         self.watches.retain(|index, _| !step.unwatch.contains(index));
         for ToWatch { partition, place, .. } in step.watch {
-            assert_eq!(self.watches.insert(partition, place), None, "one watch a partition");
+            assert_eq!(self.watches.insert(partition, place), None, "at most one watch per partition");
             assert_eq!(fetch.watched(place, partition), None);
         }
         Some(step.reply?.map(|reply| {
@@ -202,7 +203,7 @@ fn a_fetch_waits_for_its_least_bytes_and_takes_its_watches_away() {
     assert_eq!(broker.advance(&mut fetch), None);
     assert_eq!(broker.produce(&mut fetch, 0, 4), None);
     assert_eq!(broker.produce(&mut fetch, 1, 1), Some(Ok(vec![(0, Ok(4)), (1, Ok(1))])));
-    assert_eq!(broker.expire(&mut fetch), None, "it is answered once");
+    assert_eq!(broker.expire(&mut fetch), None, "the fetch replies only once");
     assert_eq!((broker.watches.len(), broker.locks), (0, 0));
 }
 
@@ -243,7 +244,7 @@ fn a_later_fetch_fences_the_one_that_waits_and_takes_watches_away() {
     assert_eq!(broker.advance(&mut second), None);
     assert_eq!((broker.watches.len(), second.fired(of_forgotten)), (1, None));
     assert_eq!(broker.expire(&mut first), Some(Err(ErrorCode::InvalidFetchSessionEpoch)));
-    assert_eq!(broker.produce(&mut second, 1, 1), None, "the second one still hears of news");
+    assert_eq!(broker.produce(&mut second, 1, 1), None, "the second fetch is still woken");
     broker.begin(NO_SESSION, &[], &[], 1);
     assert!(broker.watches.is_empty());
     assert_eq!(broker.expire(&mut second), Some(Err(ErrorCode::FetchSessionIdNotFound)));
@@ -294,7 +295,7 @@ fn a_fetch_that_stops_before_lost_records_does_not_wake_itself() {
     assert_eq!(broker.expire(&mut fetch), Some(Ok(vec![(0, Ok(2))])));
 }
 
-/// Partition 0 has five records in the object store, and partition 1 has none.
+/// Gives partition 0 five records in the object store, with the state `source`. Partition 1 stays empty.
 fn with_cold_records(mut broker: Broker, origin: Origin) -> Broker {
     broker.ends.insert(0, 5);
     broker.origins.insert(0, origin);
@@ -312,7 +313,7 @@ fn records_from_the_store_wake_the_fetch_and_leave_at_once() {
     assert_eq!(
         broker.produce(&mut fetch, 0, 0),
         Some(Ok(vec![(0, Ok(5))])),
-        "with less than its least bytes"
+        "the fetch replies below its minimum size"
     );
 }
 
@@ -348,6 +349,6 @@ fn a_session_that_moves_between_the_end_and_the_store_gets_the_other_watch() {
         let step = fetch.advance(&mut broker, ());
         assert_eq!((&step.unwatch[..], step.watch[0].awaited), (&[0][..], awaited));
         assert_eq!(broker.carry_out(&mut fetch, step), None);
-        assert_eq!(fetch.fired(before), None, "the watch that was replaced wakes nobody");
+        assert_eq!(fetch.fired(before), None, "the replaced watch wakes no fetch");
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of the record accumulator: batching, ordering, retries, timeouts and idempotence.
+
 use super::*;
 use crate::batch::BatchHeader;
 use proptest::prelude::*;
@@ -20,7 +22,8 @@ fn idempotent(settings: Settings) -> Accumulator {
     Accumulator::new(settings, Some(IDENTITY))
 }
 
-/// One whose first batch, with one record, the broker has: it takes no other than the next.
+/// Creates an idempotent accumulator that has already delivered one record to partition 0, so that it may have
+/// several batches in flight there.
 fn known(settings: Settings) -> Accumulator {
     let mut accumulator = idempotent(settings);
     accumulator.push(at(0), &lane(0), &record(1), Token(100));
@@ -33,7 +36,7 @@ fn refused(code: ErrorCode) -> SendResult {
     SendResult::Refused(code.into())
 }
 
-/// Pushes records that fill a batch each.
+/// Pushes one record per token to partition 0, each large enough to fill a batch.
 fn push_batches(accumulator: &mut Accumulator, tokens: std::ops::Range<u64>) {
     for token in tokens {
         accumulator.push(at(0), &lane(0), &record(16 << 10), Token(token));
@@ -80,18 +83,18 @@ fn a_failure_holds_back_what_is_behind_it_and_order_is_kept() {
     let mut accumulator = known(Settings::default());
     push_batches(&mut accumulator, 0..7);
     let first = accumulator.take_ready(at(0), true);
-    assert_eq!(first.iter().map(sequence).collect::<Vec<_>>(), [1, 2, 3, 4, 5], "five under way");
+    assert_eq!(first.iter().map(sequence).collect::<Vec<_>>(), [1, 2, 3, 4, 5], "five batches are in flight");
     let mut settle = |n: usize, outcome| accumulator.settle(at(1), &lane(0), first[n].id, outcome);
     assert_eq!(settle(0, appended(0)).len(), 1);
     assert!(settle(1, SendResult::Unknown).is_empty());
-    assert!(settle(2, refused(ErrorCode::OutOfOrderSequenceNumber)).is_empty(), "it was only early");
+    assert!(settle(2, refused(ErrorCode::OutOfOrderSequenceNumber)).is_empty(), "the batch only arrived too early");
     assert!(settle(4, refused(ErrorCode::OutOfOrderSequenceNumber)).is_empty());
-    assert!(accumulator.take_ready(at(500), true).is_empty(), "one is still under way");
+    assert!(accumulator.take_ready(at(500), true).is_empty(), "one batch is still in flight");
     accumulator.settle(at(500), &lane(0), first[3].id, SendResult::NotSent);
-    assert!(accumulator.take_ready(at(599), true).is_empty(), "the pause before another attempt");
+    assert!(accumulator.take_ready(at(599), true).is_empty(), "the retry backoff has not ended");
     let again = accumulator.take_ready(at(600), true);
     assert_eq!(again.iter().map(sequence).collect::<Vec<_>>(), [2, 3, 4, 5, 6]);
-    assert_eq!(again[0].bytes, first[1].bytes, "another attempt is the same batch");
+    assert_eq!(again[0].bytes, first[1].bytes, "a retry sends identical bytes");
 }
 
 #[test]
@@ -124,7 +127,7 @@ fn a_lost_sequence_needs_a_new_identity() {
     let sent = accumulator.take_ready(at(0), true);
     let too_large = refused(ErrorCode::MessageTooLarge);
     assert_eq!(accumulator.settle(at(1), &lane(0), sent[0].id, too_large).len(), 1);
-    assert!(!accumulator.wants_identity(), "four are under way");
+    assert!(!accumulator.wants_identity(), "four batches are in flight");
     for batch in &sent[1..] {
         accumulator.settle(at(1), &lane(0), batch.id, SendResult::Unknown);
     }
@@ -140,7 +143,7 @@ fn a_lost_sequence_needs_a_new_identity() {
     assert!(given_up.iter().all(|delivery| delivery.result == Err(abandoned.clone())));
     assert_eq!(given_up.len(), 4);
     let next = accumulator.take_ready(at(1000), true);
-    assert_eq!(next.iter().map(sequence).collect::<Vec<_>>(), [0], "what never left is numbered anew");
+    assert_eq!(next.iter().map(sequence).collect::<Vec<_>>(), [0], "unsent batches restart at sequence 0");
     assert_eq!(BatchHeader::parse(&next[0].bytes).unwrap().producer_id, ProducerId(8));
 }
 
@@ -155,7 +158,7 @@ fn what_takes_too_long_is_given_up() {
     accumulator.settle(at(999), &lane(0), sent[1].id, SendResult::NotSent);
     let late = accumulator.handle_timeout(at(1000));
     assert_eq!(late.iter().map(|delivery| delivery.token.0).collect::<Vec<_>>(), [0, 1]);
-    assert!(accumulator.wants_identity(), "their sequences are lost");
+    assert!(accumulator.wants_identity(), "the expired batches leave a sequence gap");
     assert_eq!(accumulator.next_timeout(), Some(at(1500)));
     assert_eq!(accumulator.handle_timeout(at(1500)).len(), 1);
     assert!(accumulator.is_empty());
@@ -166,7 +169,7 @@ fn a_broker_that_does_not_know_the_producer_gets_one_batch_first() {
     let mut accumulator = idempotent(Settings::default());
     push_batches(&mut accumulator, 0..3);
     let first = accumulator.take_ready(at(0), true);
-    assert_eq!(first.iter().map(sequence).collect::<Vec<_>>(), [0], "it would take any other for the first");
+    assert_eq!(first.iter().map(sequence).collect::<Vec<_>>(), [0], "the broker would accept any sequence");
     accumulator.settle(at(1), &lane(0), first[0].id, refused(ErrorCode::NotEnoughReplicas));
     let again = accumulator.take_ready(at(200), true);
     assert_eq!(again.iter().map(sequence).collect::<Vec<_>>(), [0]);
@@ -194,7 +197,7 @@ fn a_producer_that_stops_at_a_failure_sends_nothing_after_it() {
     let sent = patient.take_ready(at(0), true);
     assert!(
         patient.settle(at(1), &lane(0), sent[0].id, SendResult::Refused(full())).is_empty(),
-        "it may pass"
+        "a full disk is retriable"
     );
 
     let mut accumulator = known(Settings { stops_at_failure: true, ..Settings::default() });
@@ -202,10 +205,10 @@ fn a_producer_that_stops_at_a_failure_sends_nothing_after_it() {
     let sent = accumulator.take_ready(at(0), true);
     assert_eq!(sent.len(), 5);
     let told = accumulator.settle(at(1), &lane(0), sent[0].id, SendResult::Refused(full()));
-    let Err(error) = &told[0].result else { panic!("there is no room") };
+    let Err(error) = &told[0].result else { panic!("a full disk fails the record") };
     assert_eq!(error.cause, FailureCause::Refused(ErrorCode::KafkaStorageError));
     assert_eq!(error.message.as_deref(), Some("the disk is full"));
-    assert_eq!(accumulator.handle_timeout(at(1)).len(), 2, "those that never left");
+    assert_eq!(accumulator.handle_timeout(at(1)).len(), 2, "the unsent batches fail");
     for batch in &sent[1..] {
         accumulator.settle(at(2), &lane(0), batch.id, refused(ErrorCode::NotLeaderOrFollower));
     }
@@ -232,8 +235,8 @@ fn the_broker_names_the_record_at_fault_and_the_reason_of_a_long_wait() {
     };
     let told = accumulator.settle(at(1), &lane(0), sent[0].id, SendResult::Refused(refusal));
     let told = told.iter().map(|delivery| {
-        let error = delivery.result.as_ref().expect_err("it is refused");
-        (error.is_at_fault, error.message.as_deref().expect("it has a reason"))
+        let error = delivery.result.as_ref().expect_err("the batch is rejected");
+        (error.is_at_fault, error.message.as_deref().expect("the error has a message"))
     });
     let others = (false, "a record is not valid");
     assert_eq!(told.collect::<Vec<_>>(), [others, (true, "it needs a key"), others]);
@@ -243,12 +246,12 @@ fn the_broker_names_the_record_at_fault_and_the_reason_of_a_long_wait() {
     let sent = accumulator.take_ready(at(2), true);
     accumulator.settle(at(3), &lane(0), sent[0].id, refused(ErrorCode::NotEnoughReplicas));
     let late = accumulator.handle_timeout(at(1002));
-    let error = late[0].result.as_ref().expect_err("its time is over");
+    let error = late[0].result.as_ref().expect_err("the record has timed out");
     assert_eq!(error.cause, FailureCause::TimedOut);
     assert_eq!(error.message.as_deref(), Some("NOT_ENOUGH_REPLICAS"));
 }
 
-/// A partition that accepts sequences as a broker does.
+/// A model of a partition that validates sequence numbers as a broker does.
 #[derive(Default)]
 struct Log {
     sequence_next: i32,
@@ -261,7 +264,7 @@ impl Log {
         let header = BatchHeader::parse(bytes).unwrap();
         let sequence = header.base_sequence.0;
         if header.producer_id.0 != self.producer_id {
-            // It may have forgotten the producer (KIP-360).
+            // Accept any sequence from an unknown producer, whose state the broker may have dropped (KIP-360).
             (self.producer_id, self.sequence_next) = (header.producer_id.0, sequence);
         }
         if sequence + header.record_count <= self.sequence_next {
@@ -280,8 +283,8 @@ impl Log {
 }
 
 proptest! {
-    /// Whatever is lost, refused or late: every record has one fate, none is in the log twice, all are in order,
-    /// and those told delivered are where they were told to be.
+    /// Under any mix of lost, rejected and delayed requests, every record has exactly one result, the log is in
+    /// order and has no duplicates, and each delivered record is at its reported offset.
     #[test]
     fn every_record_has_one_fate(steps in prop::collection::vec((0..8_u8, 0..4_u8), 1..200)) {
         let mut accumulator = idempotent(Settings { batch_bytes_max: 100, ..Settings::default() });
@@ -301,7 +304,7 @@ proptest! {
                     pushed += 1;
                 }
                 2 => out.extend(accumulator.take_ready(at(now), true)),
-                // Requests arrive in the order sent; answers may come in any.
+                // Requests arrive in the order sent; responses may arrive in any order.
                 _ if out.is_empty() => {}
                 3 | 4 => {
                     let sent = out.remove(0);
@@ -333,7 +336,7 @@ proptest! {
         prop_assert!(log.tokens.is_sorted_by(|a, b| a < b), "in order, none twice: {:?}", log.tokens);
         let mut told: Vec<u64> = fates.iter().map(|fate| fate.token.0).collect();
         told.sort_unstable();
-        prop_assert_eq!(told, (0..pushed).collect::<Vec<_>>(), "one fate each");
+        prop_assert_eq!(told, (0..pushed).collect::<Vec<_>>(), "exactly one result per record");
         for fate in fates {
             match fate.result {
                 Ok(Offset(-1)) => prop_assert!(log.tokens.contains(&fate.token.0)),

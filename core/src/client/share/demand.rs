@@ -1,8 +1,8 @@
-//! Which broker is asked for how many records.
+//! Distributes the application's demand for records among the brokers.
 //!
-//! The records that an application takes are divided among the brokers, and none is asked for twice: what one of them is
-//! asked for cannot be had from another meanwhile. So while a broker has records it is asked for most of them, and those that
-//! had none are looked at now and then, without waiting.
+//! Each unit of demand is assigned to only one broker: while a fetch is in flight, its share cannot be
+//! requested from another broker. A broker that returns records therefore receives most of the demand, and
+//! brokers that returned none are polled periodically with fetches that do not wait.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use crate::ids::BrokerId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// How long a broker without records is left alone while others have some, and how long those may keep the others waiting.
+/// The interval at which a broker without records is polled while other brokers have records. Also the longest
+/// wait of a fetch that ties up demand that other brokers could serve.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
-/// A question for records.
+/// A planned ShareFetch: the broker, the number of records to request, and the maximum wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ask {
     pub(super) broker: BrokerId,
@@ -23,7 +24,8 @@ pub(super) struct Ask {
     pub(super) wait: Duration,
 }
 
-/// Divides `wanted` records among the brokers that can be asked now. Those that were asked for already count.
+/// Distributes a demand for `demand` records among the brokers that can accept a fetch now. Records requested
+/// by in-flight fetches count towards the demand.
 pub(super) fn share_out(
     now: Instant,
     wanted: u64,
@@ -38,7 +40,8 @@ pub(super) fn share_out(
     let mut ready: Vec<_> = sessions
         .iter()
         .filter(|(_, session)| session.can_fetch(now) && (!is_some_rich || session.is_worth_a_look(now)))
-        // First those that had nothing, then the others; the longest unasked comes first.
+        // Brokers whose last fetch was empty come first. Within each group, the least recently fetched broker
+        // comes first.
         .map(|(broker, session)| (session.is_rich(), session.asked_at(), *broker))
         .collect();
     ready.sort_unstable();
@@ -50,7 +53,8 @@ pub(super) fn share_out(
             (true, _) if readers > 1 => (left.div_ceil((ready.len() - place) as u64), PAUSE),
             _ => (left.div_ceil((ready.len() - place) as u64), settings.fetch_wait_max),
         };
-        // With fewer records than brokers some wait for their turn.
+        // With fewer records than brokers, some brokers receive no fetch. Limit the wait so that they are
+        // polled soon.
         let wait = if wanted < readers { wait.min(PAUSE) } else { wait };
         asks.push(Ask { broker: *broker, records_max, wait: wait.min(settings.fetch_wait_max) });
         left -= records_max;

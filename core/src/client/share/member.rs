@@ -1,4 +1,5 @@
-//! The member: heartbeats, who leads its partitions, and what answers mean.
+//! The state machine of a share group member. It sends heartbeats, looks up partition leaders, manages one
+//! session per leader, and handles the brokers' responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +19,25 @@ use crate::share::FailureReason;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 
-/// The epoch with which a member joins.
+/// The member epoch in a heartbeat that joins the group.
 const JOINS: i32 = 0;
-/// The epoch with which it leaves.
+/// The member epoch in a heartbeat that leaves the group.
 const LEAVES: i32 = -1;
-/// How long to wait after a heartbeat that was not answered, or brought no partitions.
+/// The delay before the next heartbeat if the last one failed, or the member has no assigned partitions yet.
 const HEARTBEAT_AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// How long a member goes on telling the group that it leaves. Until a group knows, it keeps partitions for the member.
+/// How long a member retries the heartbeat that leaves the group. The member's partitions stay assigned to it
+/// until the coordinator learns that it has left.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
-/// The longest pause between two looks for leaders that are missing.
+/// The maximum backoff between leader lookups while an assigned partition has no leader.
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// The lifecycle of a share group member: `Open`, then `Closing` when the application closes it, `Leaving` when
+/// its sessions have ended, and finally `Closed`. A member that has not joined skips `Leaving`, and a fatal
+/// error leads directly to `Closed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Open,
-    /// Sessions end, then the member leaves.
+    /// The member is closing its share sessions, and then leaves the group.
     Closing,
     Leaving {
         until: Instant,
@@ -40,7 +45,8 @@ enum Stage {
     Over,
 }
 
-/// A request that is made again and again.
+/// The schedule of a recurring request (a heartbeat or a leader lookup): when it is next due, and whether it is
+/// in flight.
 #[derive(Clone, Copy, Debug, Default)]
 struct Routine {
     at: Instant,
@@ -53,7 +59,7 @@ impl Routine {
     }
 }
 
-/// A member of a share group. See the [module](self).
+/// The client-side state machine of a share group member. See the [module](self).
 #[derive(Debug)]
 pub struct Member {
     settings: Settings,
@@ -63,23 +69,25 @@ pub struct Member {
     assigned: SortedSet<TopicPartition>,
     names: SortedMap<TopicId, Arc<str>>,
     leaders: SortedMap<TopicPartition, BrokerId>,
-    /// Nobody is known to lead some partition of this member.
+    /// Whether an assigned partition has no known leader.
     is_leader_missing: bool,
     look: Routine,
     look_pause: Duration,
-    /// Leaders may be others than is known.
+    /// Whether an error suggests that the cached partition leaders are out of date.
     is_stale: bool,
     sessions: SortedMap<BrokerId, Session>,
-    /// How many records the application takes, and how many it was given, counted from the beginning.
+    /// The total number of records that the application will accept. `delivered` is the total that it has
+    /// received.
     wanted: u64,
     delivered: u64,
-    /// Who waits for how many answers of which brokers.
+    /// The application's pending commits, each with the number of responses that it still awaits from each
+    /// broker.
     commits: Vec<(Token, SortedMap<BrokerId, usize>)>,
     wake_at: Option<Instant>,
 }
 
 impl Member {
-    /// A member that is about to join.
+    /// Creates a member that has not joined its group yet.
     pub fn new(settings: Settings) -> Self {
         let look_pause = settings.retry_backoff;
         Self {
@@ -115,7 +123,7 @@ impl Member {
     ) {
         self.heartbeat = Routine { at: now + HEARTBEAT_AGAIN_AFTER, is_under_way: false };
         if let Stage::Leaving { until } = self.stage {
-            // Another broker may coordinate the group by now.
+            // Retry after a retriable error, since the coordinator may have moved to another broker.
             let is_unheard = answer.is_none_or(|answer| answer.error_code.is_retriable());
             match is_unheard && now < until {
                 true => self.heartbeat.at = now + self.settings.retry_backoff,
@@ -136,13 +144,14 @@ impl Member {
                     self.assigned = assignment.topic_partitions.iter().flat_map(of_topic).collect();
                     self.place();
                 }
-                // A new group, or one whose topic is new, gets its partitions a moment later.
+                // Retain the short delay while there is no assignment: a new group or topic receives its
+                // partitions a moment later.
                 if !self.assigned.is_empty() {
                     let interval = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0).max(1);
                     self.heartbeat.at = now + Duration::from_millis(interval);
                 }
             }
-            // Silent for too long: it joins as if it was new.
+            // The coordinator has expired or fenced the member, so rejoin as a new member.
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => {
                 self.epoch = JOINS;
                 self.heartbeat.at = now;
@@ -157,7 +166,8 @@ impl Member {
         self.close(out);
     }
 
-    /// The end, whether or not the group knows of it.
+    /// Closes the member at once, even if the coordinator does not know that it has left. Disconnects all
+    /// sessions and completes all pending commits.
     fn close(&mut self, out: &mut Outbox<Effect>) {
         self.stage = Stage::Over;
         for broker in std::mem::take(&mut self.sessions).into_keys() {
@@ -183,7 +193,7 @@ impl Member {
         self.look = Routine { at: now + self.look_pause, is_under_way: false };
     }
 
-    /// Tells each session which partitions it reads.
+    /// Distributes the assigned partitions to the sessions of their leaders, and creates missing sessions.
     fn place(&mut self) {
         let mut reads: SortedMap<BrokerId, SortedSet<TopicPartition>> = SortedMap::new();
         self.is_leader_missing = false;
@@ -241,7 +251,7 @@ impl Member {
     ) {
         let refused = refusal(answer.as_ref().map(|answer| (answer.error_code, &answer.error_message)));
         let Some(answer) = self.heard(now, broker, answer, refused, out) else { return };
-        let session = self.sessions.get_mut(&broker).expect("an answer is one to a session");
+        let session = self.sessions.get_mut(&broker).expect("an accepted response has a session");
         let has_spoken = session.speaks();
         let fetched = session.fetched(now, answer, &mut self.delivered, &self.names);
         let has_records = !fetched.records.is_empty();
@@ -264,7 +274,7 @@ impl Member {
     ) {
         let refused = refusal(answer.as_ref().map(|answer| (answer.error_code, &answer.error_message)));
         let Some(answer) = self.heard(now, broker, answer, refused, out) else { return };
-        let session = self.sessions.get_mut(&broker).expect("an answer is one to a session");
+        let session = self.sessions.get_mut(&broker).expect("an accepted response has a session");
         let (has_spoken, ends) = (session.speaks(), session.ends());
         let (lost, failed) = session.acknowledged(now, answer);
         self.tell_lost(lost, out);
@@ -277,7 +287,8 @@ impl Member {
         }
     }
 
-    /// An answer to a session. Without either, the session is lost.
+    /// Returns `response` if it has no top-level error and its session still exists. Otherwise treats the
+    /// session as lost, and returns `None`.
     fn heard<A>(
         &mut self,
         now: Instant,
@@ -293,7 +304,8 @@ impl Member {
         heard
     }
 
-    /// A broker has answered acknowledgements.
+    /// Counts a response from `broker` to a request with acknowledgements towards the pending commits, and
+    /// completes the finished commits.
     fn answered(&mut self, broker: BrokerId, out: &mut Outbox<Effect>) {
         for (_, waits) in &mut self.commits {
             if let Some(answers) = waits.get_mut(&broker) {
@@ -306,7 +318,8 @@ impl Member {
         self.tell_committed(out);
     }
 
-    /// Tells whose words are all answered, or have come to nothing: a record may come again before they are said.
+    /// Completes each commit whose acknowledgements have all been answered or lost. A queued acknowledgement
+    /// can be lost without a response, if its record is redelivered before it is sent.
     fn tell_committed(&mut self, out: &mut Outbox<Effect>) {
         for (_, waits) in &mut self.commits {
             waits.retain(|broker, _| self.sessions.get(broker).is_some_and(Session::has_words));
@@ -319,11 +332,12 @@ impl Member {
     fn end_session(&mut self, broker: BrokerId, out: &mut Outbox<Effect>) {
         self.sessions.remove(&broker);
         out.push(Effect::Disconnect(broker));
-        // It may have got partitions again meanwhile.
+        // The broker may have become the leader of assigned partitions again in the meantime.
         self.place();
     }
 
-    /// Partitions have failed, with these errors.
+    /// Handles the partition-level errors in a response. A fatal error fails the member. Other errors trigger a
+    /// leader lookup, and a backoff unless `has_records` is set.
     fn heed(
         &mut self,
         now: Instant,
@@ -344,7 +358,8 @@ impl Member {
         }
     }
 
-    /// A session is lost, and with it all that the member has there.
+    /// Handles the loss of the session with `broker`, which also loses the records acquired in it and their
+    /// pending acknowledgements.
     fn lose(&mut self, now: Instant, broker: BrokerId, refused: Option<ApiError>, out: &mut Outbox<Effect>) {
         let (code, message) = refused.unwrap_or_default();
         if is_final(code) {
@@ -378,7 +393,8 @@ impl Member {
         }
     }
 
-    /// Does whatever is due.
+    /// Sends all requests that are due, advances the shutdown if the member is closing, and computes the next
+    /// timeout.
     fn settle(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         match self.stage {
             Stage::Open => {
@@ -430,7 +446,7 @@ impl Member {
     fn ask_for_records(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         let left = self.wanted.saturating_sub(self.delivered);
         for ask in demand::share_out(now, left, &self.settings, &self.sessions) {
-            let session = self.sessions.get_mut(&ask.broker).expect("it is one of them");
+            let session = self.sessions.get_mut(&ask.broker).expect("requests are planned only for existing sessions");
             out.push(Effect::Fetch(
                 ask.broker,
                 session.fetch(now, &self.settings, ask.records_max, ask.wait),
@@ -438,7 +454,8 @@ impl Member {
         }
     }
 
-    /// Says what is left to say where nothing is fetched, and ends sessions that are of no use any more.
+    /// Renews locks, sends due acknowledgements for sessions with no request in flight, and closes sessions
+    /// that are no longer needed.
     fn speak(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         let closes = self.stage == Stage::Closing;
         let mut ended = Vec::new();
@@ -471,7 +488,7 @@ impl Member {
     }
 }
 
-/// Why an answer is none, if it is none.
+/// Returns a response's top-level error, or `None` on success. A missing response counts as a network error.
 fn refusal(answer: Option<(ErrorCode, &Option<String>)>) -> Option<ApiError> {
     match answer {
         None => Some((ErrorCode::NetworkException, None)),
@@ -480,7 +497,7 @@ fn refusal(answer: Option<(ErrorCode, &Option<String>)>) -> Option<ApiError> {
     }
 }
 
-/// Whether somebody has to change something before it gets better.
+/// Whether `code` is an error that retries cannot fix, such as a missing permission.
 const fn is_final(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -534,6 +551,6 @@ impl Machine for Member {
         for (broker, session) in &self.sessions {
             session.assert_invariants(*broker);
         }
-        assert!(self.commits.iter().all(|(_, waits)| !waits.is_empty()), "nobody waits for nothing");
+        assert!(self.commits.iter().all(|(_, waits)| !waits.is_empty()), "every pending commit awaits a response");
     }
 }

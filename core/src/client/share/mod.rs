@@ -1,13 +1,14 @@
-//! What a member of a share group decides (KIP-932): which broker it asks for how many records, when it says what became
-//! of them, and what a failure means for those that it has.
+//! The decision logic of a share group member (KIP-932): how many records it requests from each broker, when it
+//! sends acknowledgements, and how failures affect the records that it has acquired.
 //!
 //! ```text
-//!  Want, Acknowledge ──▶ Member ──▶ Heartbeat, FindLeaders, Fetch, Acknowledge ──▶ brokers
-//!            Records ◀──        ◀── their answers
+//!  Demand, Acknowledge ──▶ member ──▶ Heartbeat, FindLeaders, Fetch, Acknowledge ──▶ brokers
+//!              Records ◀──        ◀── responses
 //! ```
 //!
-//! The member has a session with each broker that leads partitions of its own, and one request of it under way at a
-//! time. It never asks for more records than the application takes: what lies in a client is locked for all others.
+//! The member has a share session with each broker that leads one of its assigned partitions, with at most one
+//! request in flight per session. It never requests more records than the application demands, because records
+//! buffered in one client are locked for all other members.
 
 mod demand;
 mod member;
@@ -33,39 +34,41 @@ use crate::time::Timestamp;
 
 pub use member::Member;
 
-/// How a member takes part.
+/// The settings of a share group member.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The group (`group.id`).
+    /// The share group's id (`group.id`).
     pub group_id: String,
-    /// The member's name, which no other member of the group may have.
+    /// The member's id, which must be unique within the group.
     pub member_id: String,
-    /// What it reads.
+    /// The topics to which the member subscribes.
     pub topics: Vec<String>,
-    /// Longest wait of a broker that has nothing (`fetch.max.wait.ms`).
+    /// The maximum time for which a broker waits for records before it responds to a fetch
+    /// (`fetch.max.wait.ms`).
     pub fetch_wait_max: Duration,
-    /// Most bytes of one answer (`fetch.max.bytes`).
+    /// The maximum size of a fetch response, in bytes (`fetch.max.bytes`).
     pub fetch_bytes_max: i32,
-    /// Whether the member asks for more time as long as a record is not acknowledged.
+    /// Whether the member automatically renews a record's acquisition lock until the record is acknowledged.
     pub renews_locks: bool,
-    /// The pause before another attempt (`retry.backoff.ms`).
+    /// The delay before a failed request is retried (`retry.backoff.ms`).
     pub retry_backoff: Duration,
 }
 
-/// What became of a record.
+/// The outcome of processing a record, which a share group member reports in an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgeType {
-    /// It is done.
+    /// The record was processed successfully, and is not delivered again.
     Accept = 1,
-    /// It comes again, here or elsewhere.
+    /// The record is released for redelivery to this or another member.
     Release = 2,
-    /// It is given up.
+    /// The record cannot be processed, and is not delivered again.
     Reject = 3,
-    /// The member is still at it, and needs more time (KIP-1222).
+    /// The member is still processing the record, and renews its acquisition lock (KIP-1222).
     Renew = 4,
 }
 
-/// One delivery of a record: when the record comes again, that is another one. The default is nobody's.
+/// Identifies one delivery of a record to a share group member. A redelivery of the same record has a different
+/// value. The default value matches no delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Delivery {
     number: u64,
@@ -75,103 +78,105 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Its number among all that the member was delivered.
+    /// Returns the sequence number of this delivery among all deliveries to the member.
     pub const fn number(&self) -> u64 {
         self.number
     }
 }
 
-/// A record that is this member's until it is acknowledged, or its time is over.
+/// A record that this share group member has acquired, until the member acknowledges it or its lock expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedRecord {
-    /// Where it is.
+    /// The topic and partition of the record.
     pub lane: Lane,
-    /// At which offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// When it happened, by the topic's timestamp type.
+    /// The record's create time or log append time, depending on the topic's timestamp type.
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The record's key, if it has one.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The record's value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers.
+    /// The record's headers.
     pub headers: Vec<Header>,
-    /// How often it was delivered to anybody, this time included.
+    /// How often the record has been delivered to any member of the group, including this delivery.
     pub delivery_count: u16,
-    /// Names this delivery.
+    /// The handle with which the application acknowledges this delivery.
     pub delivery: Delivery,
 }
 
-/// An acknowledgement that does not hold, or of which nobody knows: the record may come again.
+/// An acknowledgement that failed or whose outcome is unknown. Its records may be delivered again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostAcknowledgement {
-    /// Where the records are.
+    /// The topic and partition of the records.
     pub lane: Lane,
-    /// The first one.
+    /// The offset of the first affected record.
     pub first: Offset,
-    /// The last one.
+    /// The offset of the last affected record (inclusive).
     pub last: Offset,
-    /// Why.
+    /// The error with which the acknowledgement failed.
     pub error: ErrorCode,
 }
 
-/// A topic as the cluster's metadata tells.
+/// A topic's id and partition leaders, as reported in the cluster's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: Arc<str>,
-    /// Its id.
+    /// The topic's id.
     pub id: TopicId,
-    /// Who leads its partitions, as far as somebody does.
+    /// The leader of each partition. Partitions without a leader have no entry.
     pub leaders: SortedMap<PartitionIndex, BrokerId>,
 }
 
-/// What a member hears. An answer is `None` if there was none.
+/// An event that a share group member handles. A response is `None` if the request failed without one.
 #[derive(Debug)]
 pub enum Input {
-    /// The application takes so many records, counted from the beginning.
+    /// Sets the total number of records that the application will accept, counted from the member's start.
     Want(u64),
-    /// The application says what became of a record.
+    /// The application acknowledges a delivered record.
     Acknowledge(Delivery, AcknowledgeType),
-    /// As [`Input::Acknowledge`] of a record that is not done, with the reason.
+    /// Like [`ShareMemberInput::Acknowledge`], for a record whose processing failed, with the reason.
     Fail(Delivery, AcknowledgeType, FailureReason),
-    /// The application gives a record back on which it did not work.
+    /// The application releases a record that it never tried to process, so the delivery does not count.
     Return(Delivery),
-    /// The application waits until all of that is stored.
+    /// The application asks for [`ShareMemberEffect::Committed`] once all its earlier acknowledgements are
+    /// persisted or lost.
     Commit(Token),
-    /// The application has no more use for the member.
+    /// The application closes the member, which ends its sessions and leaves the group.
     Close,
-    /// The answer to [`Effect::Heartbeat`].
+    /// The response to [`ShareMemberEffect::Heartbeat`].
     Heartbeat(Option<ShareGroupHeartbeatResponse>),
-    /// The answer to [`Effect::FindLeaders`].
+    /// The result of [`ShareMemberEffect::FindLeaders`].
     Found(Vec<FoundTopic>),
-    /// The answer to [`Effect::Fetch`].
+    /// A broker's response to [`ShareMemberEffect::Fetch`].
     Fetched(BrokerId, Option<ShareFetchResponse>),
-    /// The answer to [`Effect::Acknowledge`].
+    /// A broker's response to [`ShareMemberEffect::Acknowledge`].
     Acknowledged(BrokerId, Option<ShareAcknowledgeResponse>),
 }
 
-/// What it asks for.
+/// An action that a share group member asks its shell to execute.
 #[derive(Debug, PartialEq)]
 pub enum Effect {
-    /// Send this to the group's coordinator.
+    /// Send this heartbeat to the group coordinator.
     Heartbeat(ShareGroupHeartbeatRequest),
-    /// Look who leads the partitions of its topics.
+    /// Look up the partition leaders of the subscribed topics.
     FindLeaders,
-    /// Send this to a broker, by a connection that serves nothing else.
+    /// Send this ShareFetch request to the broker, on a connection dedicated to the share session.
     Fetch(BrokerId, ShareFetchRequest),
-    /// Send this by the same connection.
+    /// Send this ShareAcknowledge request to the broker, on the same connection as the session's fetches.
     Acknowledge(BrokerId, ShareAcknowledgeRequest),
-    /// Close that connection: what the member had there goes back.
+    /// Close the share session's connection to this broker, which releases the records that the member acquired
+    /// there.
     Disconnect(BrokerId),
-    /// Give these to the application.
+    /// Deliver these records to the application.
     Records(Vec<SharedRecord>),
-    /// These do not hold.
+    /// Report to the application that these acknowledgements failed or have an unknown outcome.
     Lost(Vec<LostAcknowledgement>),
-    /// Everything that was acknowledged before [`Input::Commit`] is stored or lost.
+    /// All acknowledgements made before the [`ShareMemberInput::Commit`] with this token are persisted or lost.
     Committed(Token),
-    /// The group does not take the member, and waiting would not help.
+    /// The member has failed with a non-retriable error, such as an authorization failure, and closes.
     Failed(ErrorCode, Option<String>),
-    /// The member has left.
+    /// The member has closed, and sends no more requests.
     Closed,
 }

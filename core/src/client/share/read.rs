@@ -1,4 +1,5 @@
-//! The records of a ShareFetch's answer, and the offsets for which there are none.
+//! Decodes the acquired records of a ShareFetch response, and finds the acquired offsets that have no readable
+//! record.
 
 use highwater_protocol::messages::ShareFetchResponsePartitionData;
 
@@ -6,18 +7,20 @@ use crate::batch::{self, BatchError, Record};
 use crate::ids::Offset;
 use crate::sorted::SortedMap;
 
-/// What an answer has of one partition.
+/// The acquired offsets of one partition in a ShareFetch response, split into records, gaps and unreadable
+/// ranges.
 #[derive(Debug, Default)]
 pub(super) struct Acquired {
-    /// Records with the number of their deliveries, in order.
+    /// The acquired records with their delivery counts, in offset order.
     pub(super) records: Vec<(Record, u16)>,
-    /// Offsets from the first to the last that have no record: they were compacted, or belong to the log itself.
+    /// The inclusive offset ranges that contain no data record, because of compaction or control batches.
     pub(super) gaps: Vec<(Offset, Offset)>,
-    /// Offsets whose records cannot be read here.
+    /// The inclusive offset ranges whose batches are corrupt, undecodable or missing from the response.
     pub(super) unreadable: Vec<(Offset, Offset)>,
 }
 
-/// Reads what was acquired. The batches may have more: records of others.
+/// Decodes the records that the member acquired in one partition. The batches can also contain records that the
+/// member did not acquire, which are skipped.
 pub(super) fn acquired(data: &ShareFetchResponsePartitionData) -> Acquired {
     let mut records = SortedMap::new();
     let mut end = Offset(-1);
@@ -31,10 +34,10 @@ pub(super) fn acquired(data: &ShareFetchResponsePartitionData) -> Acquired {
     for run in &data.acquired_records {
         let (mut next, last) = (Offset(run.first_offset), Offset(run.last_offset));
         if next < Offset::ZERO || next > last || last.0 == i64::MAX {
-            continue; // no log has them
+            continue; // invalid offset range
         }
         while let Some((&offset, _)) = records.range(next..=last).next() {
-            let record = records.remove(&offset).expect("it was just found");
+            let record = records.remove(&offset).expect("the offset was just found");
             if next < offset {
                 acquired.gaps.push((next, offset.plus(-1)));
             }
@@ -53,7 +56,7 @@ pub(super) fn acquired(data: &ShareFetchResponsePartitionData) -> Acquired {
     acquired
 }
 
-/// All records of a batch, or none.
+/// Decodes all records of a batch, and fails if any part is corrupt. Returns no records for a control batch.
 fn records_of(batch: &bytes::Bytes, is_control: bool, stated: u32) -> Result<Vec<Record>, BatchError> {
     if !batch::crc_holds(batch) {
         return Err(BatchError::Crc { stated });

@@ -1,4 +1,5 @@
-//! A member's session with one broker: what it has there, what it has to say, and the requests for both.
+//! A share group member's session with one broker. It tracks the acquired records and the pending
+//! acknowledgements, and builds the ShareFetch and ShareAcknowledge requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,41 +19,42 @@ use crate::share::FailureReason;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
-/// The epoch with which a session begins.
+/// The share session epoch that opens a session.
 const FIRST: i32 = 0;
-/// The epoch with which it ends.
+/// The share session epoch that closes a session.
 const LAST: i32 = -1;
-/// The acquire mode in which no more records come than were asked for (KIP-1206).
+/// The acquire mode in which the broker acquires no more records than requested (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
-/// Says that there is no record at an offset.
+/// The acknowledge type for an offset that contains no record.
 const GAP: i8 = 0;
 const RELEASE: i8 = AcknowledgeType::Release as i8;
 const RENEW: i8 = AcknowledgeType::Renew as i8;
-/// A release that does not count as a delivery. It has no number of its own on the wire.
+/// The client's internal acknowledge type for a release that does not count as a delivery. It is sent as a
+/// release with `is_untried` set.
 pub(super) const RETURN: i8 = -1;
-/// How long an acknowledgement waits for others, or for a fetch that takes it along.
+/// How long an acknowledgement waits to be batched with others, or to be sent along with a fetch.
 const LINGER: Duration = Duration::from_millis(20);
 
 type Place = (TopicPartition, Offset);
 
-/// A broker's error, and what it says of it.
+/// An error code from a broker, with its optional error message.
 pub(super) type ApiError = (ErrorCode, Option<String>);
 
-/// A record that the member has.
+/// The member's view of the acquisition lock on one record.
 #[derive(Clone, Copy, Debug)]
 struct Held {
-    /// The number of its delivery.
+    /// The sequence number of the delivery that acquired the record.
     number: u64,
-    /// When its lock ends.
+    /// The time at which the acquisition lock expires.
     until: Instant,
 }
 
-/// What is to be said of neighbouring records; the place has the first.
+/// A pending acknowledgement for a run of consecutive offsets. The map's key holds the first offset.
 #[derive(Clone, Debug)]
 struct Word {
     last: Offset,
     kind: i8,
-    /// Why they are not done.
+    /// The reason why processing the records failed, if the application gave one.
     reason: Option<FailureReason>,
 }
 
@@ -64,16 +66,16 @@ impl Word {
 
 type Words = SortedMap<Place, Word>;
 
-/// A request that is not answered yet.
+/// A ShareFetch or ShareAcknowledge request that awaits its response.
 #[derive(Debug, Default)]
 struct UnderWay {
-    /// How many records it asks for.
+    /// The number of records requested; 0 for a ShareAcknowledge.
     records_max: u64,
     words: Words,
     ends: bool,
 }
 
-/// Acknowledgements that do not hold.
+/// An inclusive range of offsets whose acknowledgement failed or has an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lost {
     pub(super) at: TopicPartition,
@@ -82,37 +84,41 @@ pub(super) struct Lost {
     pub(super) error: ErrorCode,
 }
 
-/// What came of a fetch.
+/// The contents of a ShareFetch response: the delivered records, the lost acknowledgements and the partition
+/// errors.
 #[derive(Debug, Default)]
 pub(super) struct Fetched {
     pub(super) records: Vec<SharedRecord>,
     pub(super) lost: Vec<Lost>,
-    /// Why partitions cannot be read.
+    /// The errors of the partitions that could not be read.
     pub(super) failed: Vec<ApiError>,
 }
 
-/// A session with one broker.
+/// The client's state of a share session with one broker.
 #[derive(Debug)]
 pub(super) struct Session {
     broker: BrokerId,
-    /// The epoch of the next request.
+    /// The share session epoch for the next request.
     epoch: i32,
-    /// What the member reads here.
+    /// The assigned partitions that this broker leads.
     reads: SortedSet<TopicPartition>,
-    /// What the broker knows of that.
+    /// The partitions in the broker's copy of the session, as of the last fetch sent.
     told: SortedSet<TopicPartition>,
     under_way: Option<UnderWay>,
     held: SortedMap<Place, Held>,
     words: Words,
-    /// When the words leave, if no fetch takes them along before.
+    /// The time at which queued acknowledgements are sent in their own request, unless a fetch carries them
+    /// earlier.
     speak_at: Instant,
-    /// How long the broker locks records.
+    /// The duration of the broker's acquisition locks, from the last fetch response. Zero before the first
+    /// response.
     lock: Duration,
-    /// When the first locks are half over.
+    /// The next time at which an acquisition lock is half expired and due for renewal.
     renew_at: Option<Instant>,
     not_before: Instant,
     asked_at: Instant,
-    /// The last fetch brought records; otherwise when it was answered.
+    /// Whether the last fetch returned records. If it returned none, `empty_since` holds the time of its
+    /// response.
     is_rich: bool,
     empty_since: Option<Instant>,
 }
@@ -137,7 +143,7 @@ impl Session {
         }
     }
 
-    /// Other partitions are the member's here.
+    /// Replaces the set of partitions that the member fetches from this broker.
     pub(super) fn read(&mut self, reads: SortedSet<TopicPartition>) {
         self.reads = reads;
     }
@@ -146,32 +152,32 @@ impl Session {
         !self.reads.is_empty()
     }
 
-    /// Whether the broker knows nothing of this session, and is not about to.
+    /// Whether the session has not been opened yet: no request was sent since it was created or reset.
     pub(super) const fn is_new(&self) -> bool {
         self.epoch == FIRST && self.under_way.is_none()
     }
 
-    /// Nothing is read here any more, and nothing that was is still the member's.
+    /// Whether the session has no partitions to fetch, and no records with an unexpired lock.
     pub(super) fn is_unused(&self, now: Instant) -> bool {
         self.reads.is_empty() && self.held.values().all(|held| held.until <= now)
     }
 
-    /// Whether the request under way has acknowledgements.
+    /// Whether the in-flight request carries acknowledgements.
     pub(super) fn speaks(&self) -> bool {
         self.under_way.as_ref().is_some_and(|under_way| !under_way.words.is_empty())
     }
 
-    /// Whether something is to be said, or was said and not answered.
+    /// Whether any acknowledgement is queued or in flight.
     pub(super) fn has_words(&self) -> bool {
         !self.words.is_empty() || self.speaks()
     }
 
-    /// Whether the request under way is the last.
+    /// Whether the in-flight request closes the session.
     pub(super) fn ends(&self) -> bool {
         self.under_way.as_ref().is_some_and(|under_way| under_way.ends)
     }
 
-    /// How many records it was asked for, and has not answered yet.
+    /// Returns the number of records that the in-flight fetch requested, or 0 if there is none.
     pub(super) fn asked(&self) -> u64 {
         self.under_way.as_ref().map_or(0, |under_way| under_way.records_max)
     }
@@ -184,6 +190,8 @@ impl Session {
         self.is_rich
     }
 
+    /// Whether to fetch from this broker while other brokers have records: its last fetch was not empty, or the
+    /// poll interval has passed since.
     pub(super) fn is_worth_a_look(&self, now: Instant) -> bool {
         self.empty_since.is_none_or(|since| since + demand::PAUSE <= now)
     }
@@ -197,7 +205,8 @@ impl Session {
         self.not_before = until;
     }
 
-    /// Takes note of what became of a record. `false` if the member does not have it, or not any more.
+    /// Queues an acknowledgement for a delivered record. Returns `false` if the member does not hold the lock
+    /// for this delivery, or the lock has expired.
     pub(super) fn say(
         &mut self,
         now: Instant,
@@ -224,13 +233,14 @@ impl Session {
         self.words.insert(place, word);
     }
 
-    /// Has everything said at once. Answers how many answers that takes.
+    /// Makes all queued acknowledgements due at once. Returns the number of responses (0 to 2) needed to
+    /// complete the in-flight and queued acknowledgements.
     pub(super) fn commit(&mut self, now: Instant) -> usize {
         self.speak_at = now;
         usize::from(self.speaks()) + usize::from(!self.words.is_empty())
     }
 
-    /// Asks for more time for all records whose lock is half over.
+    /// Queues a renewal for every record whose acquisition lock is at least half expired.
     pub(super) fn renew(&mut self, now: Instant) {
         if self.renew_at.is_none_or(|at| at > now) {
             return;
@@ -250,14 +260,16 @@ impl Session {
         self.arm_renewal(now);
     }
 
-    /// Locks that are being renewed come again with the answer.
+    /// Schedules the next lock renewal. Locks that are already being renewed are scheduled again when the
+    /// response arrives.
     fn arm_renewal(&mut self, now: Instant) {
         let half = self.lock / 2;
         let ends = self.held.values().map(|held| held.until - half).filter(|at| *at > now);
         self.renew_at = ends.min();
     }
 
-    /// Whether something is to be said now, without a fetch.
+    /// Whether a ShareAcknowledge request must be sent now, because acknowledgements are due or the session is
+    /// closing, and no request is in flight.
     pub(super) fn must_speak(&self, now: Instant, ends: bool) -> bool {
         let has_due = !self.words.is_empty() && self.speak_at <= now;
         self.under_way.is_none() && self.epoch != FIRST && (ends || has_due)
@@ -270,8 +282,8 @@ impl Session {
         records_max: u64,
         wait: Duration,
     ) -> ShareFetchRequest {
-        assert!(self.under_way.is_none(), "one request after the other");
-        // Nobody asks for more time while a fetch waits.
+        assert!(self.under_way.is_none(), "a session has at most one request in flight");
+        // Locks cannot be renewed while a fetch is in flight, so limit its wait.
         let wait = if self.lock.is_zero() { wait } else { wait.min(self.lock / 4) };
         self.held.retain(|_, held| held.until > now);
         let words = std::mem::take(&mut self.words);
@@ -301,7 +313,8 @@ impl Session {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
-    /// Partitions that are new to the broker, and those with something to say.
+    /// Builds a fetch's topic list: the partitions that are new to the broker's session, and those with
+    /// acknowledgements.
     fn named(&self, words: &Words) -> Vec<ShareFetchRequestFetchTopic> {
         let mut named = by_partition(words);
         for at in self.reads.difference(&self.told) {
@@ -334,7 +347,8 @@ impl Session {
         topics
     }
 
-    /// Says everything; with `ends` the session is over, and all that the member still has goes back.
+    /// Builds a ShareAcknowledge request with all queued acknowledgements. With `is_closing`, the request
+    /// closes the session, which releases all records that the member still holds.
     pub(super) fn acknowledge(&mut self, settings: &Settings, ends: bool) -> ShareAcknowledgeRequest {
         let mut words = std::mem::take(&mut self.words);
         if ends {
@@ -360,7 +374,8 @@ impl Session {
         request
     }
 
-    /// Takes the answer to a fetch. `deliveries` numbers what was delivered.
+    /// Handles the response to the in-flight ShareFetch. `deliveries` is the member's delivery counter, which
+    /// numbers the received records.
     pub(super) fn fetched(
         &mut self,
         now: Instant,
@@ -404,7 +419,7 @@ impl Session {
         for (record, delivery_count) in acquired.records {
             *deliveries += 1;
             if self.words.remove(&(at, record.offset)).is_some_and(|word| word.kind != RENEW) {
-                // It comes again before that was said: its lock had run out.
+                // The record was redelivered before its acknowledgement was sent, so its lock had expired.
                 let (first, error) = (record.offset, ErrorCode::InvalidRecordState);
                 fetched.lost.push(Lost { at, first, last: first, error });
             }
@@ -424,13 +439,15 @@ impl Session {
         for (first, last) in acquired.gaps {
             self.add(now, (at, first), Word::new(last, GAP));
         }
-        // They come again, and are given up after some time: whoever gives them up says so.
+        // Release unreadable records. They are redelivered until the broker gives them up, and the broker
+        // reports that.
         for (first, last) in acquired.unreadable {
             self.add(now, (at, first), Word::new(last, RELEASE));
         }
     }
 
-    /// Takes the answer to acknowledgements: those that do not hold, and why partitions failed.
+    /// Handles the response to the in-flight ShareAcknowledge, and extends the renewed locks. Returns the
+    /// failed acknowledgements and the partition errors.
     pub(super) fn acknowledged(
         &mut self,
         now: Instant,
@@ -462,7 +479,8 @@ impl Session {
         (lost, failed)
     }
 
-    /// The session is lost: the broker gives away what the member had there.
+    /// Resets a lost session, whose records the broker releases to other members. Returns the queued and
+    /// in-flight acknowledgements as lost with `error`, except for gaps and renewals.
     pub(super) fn lose(&mut self, error: ErrorCode) -> Vec<Lost> {
         let under_way = self.under_way.take().unwrap_or_default();
         let words = under_way.words.iter().chain(&self.words);
@@ -473,7 +491,8 @@ impl Session {
         lost
     }
 
-    /// When it has something to do by itself.
+    /// Returns the session's deadlines: sending acknowledgements, polling the broker, renewing locks, and the
+    /// end of the backoff.
     pub(super) fn timeouts(&self) -> impl Iterator<Item = Instant> + use<> {
         let speaks = (!self.words.is_empty()).then_some(self.speak_at);
         let looks = self.empty_since.map(|since| since + demand::PAUSE);
@@ -485,14 +504,15 @@ impl Session {
         let is_new = self.epoch == FIRST;
         assert!(
             !is_new || (self.held.is_empty() && self.words.is_empty()),
-            "who was given nothing has nothing"
+            "a new session has no locks or acknowledgements"
         );
         let said = |(place, word): (&Place, &Word)| word.kind == RENEW || !self.held.contains_key(place);
-        assert!(self.words.iter().all(said), "what was given back is not the member's any more");
+        assert!(self.words.iter().all(said), "an acknowledged record is no longer locked");
     }
 }
 
-/// The acknowledgements in a partition, if they do not hold.
+/// Returns the acknowledgements for partition `at` as lost, except for gaps. Returns nothing if `error`
+/// indicates success.
 fn lost_in(words: &Words, at: TopicPartition, error: ErrorCode) -> Vec<Lost> {
     if !error.is_error() {
         return Vec::new();
@@ -502,7 +522,8 @@ fn lost_in(words: &Words, at: TopicPartition, error: ErrorCode) -> Vec<Lost> {
     said.map(|((at, first), word)| Lost { at: *at, first: *first, last: word.last, error }).collect()
 }
 
-/// What is to be said, each partition by itself, and of neighbours with the same answer in one.
+/// Groups acknowledgements by partition, and merges adjacent ranges with the same type and reason into one
+/// batch.
 fn by_partition(words: &Words) -> SortedMap<TopicPartition, Vec<AcknowledgementBatch>> {
     let mut found: SortedMap<TopicPartition, Vec<AcknowledgementBatch>> = SortedMap::new();
     for ((at, first), Word { last, kind, reason }) in words {
