@@ -1,21 +1,22 @@
-//! Regular expressions that users write: subscriptions, filters of transactional ids, `match` of client metrics, and the
-//! rules that map certificates to users.
+//! Compiles the regular expressions that users supply: consumer subscriptions, transactional id filters, the
+//! `match` setting of client metrics, and the rules that map certificates to users.
 //!
-//! Kafka reads the first two as RE2 and the others as Java's `Pattern`.
-//! Look-around and back-references are refused, because the time to match them has no limit.
+//! Kafka interprets the first two as RE2 and the others as Java's `Pattern`. This module translates both
+//! syntaxes for the `regex` crate. Look-around and back-references are rejected, because their matching time is
+//! unbounded.
 
 mod re2;
 
 use regex::{Regex, RegexBuilder};
 
-/// In whose syntax a pattern is written.
+/// The regular expression syntax in which a pattern is written.
 #[derive(Clone, Copy, Debug)]
 enum Syntax {
     Re2,
     Java,
 }
 
-/// How a pattern is read, and what it may cost.
+/// The syntax in which a pattern is parsed, and the size limits for its text and its compiled automaton.
 #[derive(Clone, Copy, Debug)]
 pub struct PatternLimits {
     syntax: Syntax,
@@ -24,36 +25,42 @@ pub struct PatternLimits {
 }
 
 impl PatternLimits {
-    /// For the subscription of a consumer.
+    /// The limits for a consumer's regex subscription.
     pub(crate) const CLIENT: Self =
         Self { syntax: Syntax::Re2, text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
-    /// For a filter of client metrics.
+    /// The limits for a Java-syntax filter that a client supplies: a client metrics `match` pattern, a mirror's
+    /// selection, or a topic pattern of an HTTP consumer.
     pub const FILTER: Self =
         Self { syntax: Syntax::Java, text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
-    /// For a pattern in a node's settings.
+    /// The limits for a pattern that an operator writes in a node's settings.
     pub const OPERATOR: Self =
         Self { syntax: Syntax::Java, text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
 
-    /// For a filter of transactional ids, the longest of which has so many bytes. One match costs up to the size of the automaton
-    /// times the length of the id, and nothing can interrupt it. So ids above 1 KiB leave less room for the automaton.
+    /// Returns the limits for a transactional id filter, given the length of the longest id that it will be
+    /// matched against.
+    ///
+    /// A match cannot be interrupted, and costs up to the automaton size times the id length. The automaton
+    /// size limit therefore shrinks for ids longer than 1 KiB.
     pub(crate) fn for_ids_of(longest_bytes: usize) -> Self {
         let automaton_bytes_max = (1 << 30) / longest_bytes.max(1 << 10);
         Self { syntax: Syntax::Re2, automaton_bytes_max, ..Self::FILTER }
     }
 }
 
-/// Why a text is not accepted as a pattern.
+/// The reason why a pattern failed to compile.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
-    /// The text has more than this many bytes.
+    /// The pattern text exceeds the length limit. Holds the limit in bytes.
     #[error("it is longer than {0} bytes")]
     TooLong(usize),
-    /// The syntax is wrong or not supported, or the automaton would be too large. The text says which.
+    /// The syntax is invalid or unsupported, or the automaton would exceed its size limit. Holds the
+    /// explanation.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// A compiled pattern. Compiling and matching may be slow, so callers should hold no lock meanwhile.
+/// A compiled regular expression. Compiling and matching can be slow, so callers should not hold a lock during
+/// either.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     anywhere: Regex,
@@ -70,13 +77,14 @@ impl Pattern {
             Syntax::Re2 => re2::translate(text),
             Syntax::Java => translate_java(text),
         };
-        // The pattern must be valid by itself: between our brackets, `a)(b` would be valid, too.
+        // Compile the unanchored pattern first: inside the anchoring group, an invalid pattern such as `a)(b`
+        // would be accepted.
         let anywhere = build(&translated, limits)?;
         let whole = build(&format!("^(?:{translated})$"), limits)?;
         Ok(Self { anywhere, whole })
     }
 
-    /// Whether the whole text matches, as by Java's `Matcher.matches`.
+    /// Returns whether the pattern matches the entire text, like Java's `Matcher.matches`.
     pub fn matches(&self, text: &str) -> bool {
         self.whole.is_match(text)
     }
@@ -89,15 +97,15 @@ impl Pattern {
 
 fn build(text: &str, limits: PatternLimits) -> Result<Regex, PatternError> {
     RegexBuilder::new(text).size_limit(limits.automaton_bytes_max).build().map_err(|error| {
-        // The lines before the last quote the translated pattern, which the user did not write.
+        // Use only the last line. The earlier lines quote the translated pattern, which the user did not write.
         let message = error.to_string();
         let why = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
         PatternError::Invalid(why.to_owned())
     })
 }
 
-/// Rewrites what the crate `regex` reads differently: `\Q...\E`, which Java's `Pattern.quote` writes, and the classes of word
-/// characters and digits, which are ASCII in Java.
+/// Translates a Java pattern for the `regex` crate. Rewrites `\Q...\E`, which Java's `Pattern.quote` produces,
+/// and the word and digit classes, which are ASCII-only in Java.
 fn translate_java(mut pattern: &str) -> String {
     let mut translated = String::new();
     while let Some((before, escaped)) = pattern.split_once('\\') {
@@ -120,7 +128,8 @@ fn translate_java(mut pattern: &str) -> String {
     translated + pattern
 }
 
-/// In Java, `$1_x` is the first group followed by `_x`, and a backslash makes the next character literal.
+/// Translates a Java replacement string for the `regex` crate. In Java, `$1_x` is the first group followed by
+/// `_x`, and a backslash makes the next character literal.
 fn translate_replacement(replacement: &str) -> String {
     let mut translated = String::new();
     let mut characters = replacement.chars().peekable();
@@ -223,7 +232,7 @@ mod tests {
 
     #[test]
     fn replacements_are_javas() {
-        let pattern = Pattern::compile("(?<user>a+)", PatternLimits::OPERATOR).expect("it is valid");
+        let pattern = Pattern::compile("(?<user>a+)", PatternLimits::OPERATOR).expect("the pattern is valid");
         assert_eq!(pattern.replace_all("aa-a", r"$1_x\$\/${user}"), "aa_x$/aa-a_x$/a");
     }
 }

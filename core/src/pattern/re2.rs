@@ -1,16 +1,17 @@
-//! Rewrites a pattern of RE2 for the crate `regex`, which gives a meaning to some characters that are plain in RE2.
+//! Translates an RE2 pattern for the `regex` crate, which gives a special meaning to some characters that are
+//! literal in RE2.
 //!
 //! | in RE2 | in `regex` |
 //! | --- | --- |
-//! | `[`, `&&`, `--` and `~~` in a class are characters | nested classes, and operations on sets |
-//! | a `{` that begins no repetition is a character | an error |
-//! | `\<` and `\>` are characters | boundaries of words |
+//! | `[`, `&&`, `--` and `~~` in a class are literals | nested classes and set operations |
+//! | a `{` that starts no repetition is a literal | an error |
+//! | `\<` and `\>` are literals | word boundaries |
 //! | `\101` is octal | an error |
 //! | `\w`, `\d` and `\s` are ASCII | Unicode |
 //!
-//! What is wrong in both is passed on, so that `regex` says what is wrong.
+//! Constructs that are invalid in both syntaxes pass through, so that `regex` reports the error.
 
-/// The same pattern in the syntax of `regex`.
+/// Translates an RE2 pattern into the syntax of the `regex` crate.
 pub(super) fn translate(pattern: &str) -> String {
     let (mut rest, mut translated) = (Rest(pattern), String::new());
     while let Some(character) = rest.take() {
@@ -23,7 +24,8 @@ pub(super) fn translate(pattern: &str) -> String {
             '\\' => translated.push_str(&rest.escape().text()),
             '[' => translated.push_str(&rest.class()),
             '{' if !rest.is_repetition() => translated.push_str("\\{"),
-            // Nobody asks for groups by name, and RE2 takes names that `regex` does not.
+            // Drop the group name: no caller looks groups up by name, and RE2 accepts names that `regex`
+            // rejects.
             '(' if rest.skip_group_name() => translated.push_str("(?:"),
             other => translated.push(other),
         }
@@ -31,17 +33,18 @@ pub(super) fn translate(pattern: &str) -> String {
     translated
 }
 
-/// A character or an escape.
+/// One literal character or escape sequence of an RE2 pattern.
 enum Item {
     Character(char),
-    /// Many characters, in the syntax of `regex`. A hyphen behind them begins no range.
+    /// A character class such as `\d`, already in `regex` syntax. A hyphen after a class does not start a
+    /// range.
     Class(String),
-    /// An escape that means the same to `regex`.
+    /// An escape sequence that has the same meaning in RE2 and in `regex`.
     Other(String),
 }
 
 impl Item {
-    /// As it is written for `regex`, inside or outside of a class.
+    /// Renders the token in `regex` syntax. The result is valid both inside and outside a character class.
     fn text(self) -> String {
         match self {
             Self::Character(character) => format!("\\x{{{:x}}}", u32::from(character)),
@@ -50,7 +53,7 @@ impl Item {
     }
 }
 
-/// What is not translated yet.
+/// A cursor over the part of the RE2 pattern that has not been translated yet.
 struct Rest<'a>(&'a str);
 
 impl<'a> Rest<'a> {
@@ -60,11 +63,12 @@ impl<'a> Rest<'a> {
         Some(character)
     }
 
+    /// Consumes `prefix` if the remaining input starts with it, and returns whether it did.
     fn skip(&mut self, prefix: &str) -> bool {
         self.0.strip_prefix(prefix).inspect(|rest| self.0 = rest).is_some()
     }
 
-    /// Takes `open`, a word and `close`, if all three come next. Returns the word.
+    /// Consumes `open`, a word and `close`, and returns the word. Consumes nothing unless all three come next.
     fn enclosed(&mut self, open: &str, close: &str) -> Option<&'a str> {
         let inner = self.0.strip_prefix(open)?;
         let is_of_word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '^';
@@ -77,7 +81,7 @@ impl<'a> Rest<'a> {
         self.enclosed("?P<", ">").or_else(|| self.enclosed("?<", ">")).is_some()
     }
 
-    /// Whether `n}`, `n,}` or `n,m}` comes next.
+    /// Returns whether the input after a `{` completes a repetition: `n}`, `n,}` or `n,m}`.
     fn is_repetition(&self) -> bool {
         let is_digit = |c: char| c.is_ascii_digit();
         let after_min = self.0.trim_start_matches(is_digit);
@@ -85,7 +89,7 @@ impl<'a> Rest<'a> {
         self.0.starts_with(is_digit) && after_max.starts_with('}')
     }
 
-    /// Reads what follows a backslash.
+    /// Parses the escape sequence that follows a backslash.
     fn escape(&mut self) -> Item {
         let class = |text: &str| Item::Class(text.to_owned());
         let Some(letter) = self.take() else { return Item::Other("\\".to_owned()) };
@@ -111,16 +115,16 @@ impl<'a> Rest<'a> {
         }
     }
 
-    /// Reads up to two more digits.
+    /// Parses an octal escape that starts with the digit `first`, consuming up to two more digits.
     fn octal(&mut self, first: char) -> Item {
         let more = self.0.chars().take(2).take_while(|c| c.is_digit(8)).count();
         let digits;
         (digits, self.0) = self.0.split_at(more);
-        let code = u32::from_str_radix(&format!("{first}{digits}"), 8).expect("they are octal digits");
+        let code = u32::from_str_radix(&format!("{first}{digits}"), 8).expect("the digits are octal");
         Item::Character(char::from_u32(code).expect("three octal digits are below the surrogates"))
     }
 
-    /// Reads `L`, `{Greek}` or `{^Greek}`.
+    /// Parses the name of a Unicode class after `\p` or `\P`: `L`, `{Greek}` or `{^Greek}`.
     fn unicode_class(&mut self, is_negated: bool) -> Item {
         let (name, is_negated) = match self.enclosed("{", "}") {
             Some(name) => (name.trim_start_matches('^').to_owned(), is_negated != name.starts_with('^')),
@@ -129,10 +133,10 @@ impl<'a> Rest<'a> {
         Item::Class(format!("\\{}{{{name}}}", if is_negated { 'P' } else { 'p' }))
     }
 
-    /// Reads what follows a `[`, up to its `]`.
+    /// Translates a bracketed character class, from after its `[` through its closing `]`.
     fn class(&mut self) -> String {
         let mut class = String::from(if self.skip("^") { "[^" } else { "[" });
-        // A `]` in the first place is a character.
+        // A `]` in the first position is a literal.
         let mut is_first = true;
         loop {
             if !is_first && self.skip("]") {

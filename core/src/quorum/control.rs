@@ -1,7 +1,8 @@
-//! The quorum's own records. They are control batches: they take an offset in the metadata log and hold no metadata.
+//! The quorum's control records. They are stored in control batches, occupy offsets in the metadata log, and
+//! contain no cluster metadata.
 //!
-//! A record's key is Kafka's `(version, type)` of a control record, two big-endian `i16`. Its value is the enum of
-//! that type in postcard. Types that this release does not know are skipped, as in Kafka.
+//! A record's key is Kafka's control record key: `(version, type)` as two big-endian `i16`. Its value is the
+//! postcard encoding of that type's payload. As in Kafka, readers skip types that they do not know.
 
 use super::voters::VoterSet;
 use crate::batch::{self, BatchHeader, Builder, Codec, ValidBatch, stamp};
@@ -10,47 +11,47 @@ use crate::time::Timestamp;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// Kafka's type numbers (`ControlRecordType`).
+/// The type code of a leader change record. This code and the following ones match Kafka's `ControlRecordType`.
 const LEADER_CHANGE: i16 = 2;
 const SNAPSHOT_HEADER: i16 = 3;
 const SNAPSHOT_FOOTER: i16 = 4;
 const VOTERS: i16 = 6;
 
-/// The version that is written.
+/// The version number written into the key of every control record.
 const VERSION: i16 = 0;
 
-/// A record of the quorum.
+/// A control record that the quorum writes to the metadata log or to a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlRecord {
-    /// The first record of each epoch; once it is committed, everything before is (CQ-01).
+    /// The first record of each leader epoch. Committing it also commits all earlier records (CQ-01).
     LeaderChange(LeaderChange),
-    /// From here on these vote.
+    /// A new voter set, which takes effect at this record's offset.
     Voters(VoterSet),
-    /// A snapshot begins.
+    /// Marks the start of a snapshot.
     SnapshotHeader(SnapshotHeader),
-    /// A snapshot is complete.
+    /// Marks the end of a complete snapshot.
     SnapshotFooter,
 }
 
-/// See [`ControlRecord::LeaderChange`].
+/// The payload of a [`ControlRecord::LeaderChange`]: the result of an election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderChange {
-    /// Who leads.
+    /// The newly elected leader.
     pub leader: BrokerId,
-    /// Who could vote.
+    /// The voters at the time of the election.
     pub voters: Vec<BrokerId>,
-    /// Who voted for it.
+    /// The voters that voted for the new leader.
     pub granting: Vec<BrokerId>,
 }
 
-/// See [`ControlRecord::SnapshotHeader`].
+/// The payload of a [`ControlRecord::SnapshotHeader`], the first record of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotHeader {
-    /// When the last record below was appended.
+    /// The append time of the last log record that the snapshot covers.
     pub last_timestamp: Timestamp,
 }
 
-/// Why a control batch cannot be read.
+/// The error returned when a control batch of the metadata log cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a control batch of the metadata log cannot be read")]
 pub struct BadControlBatch;
@@ -72,13 +73,14 @@ impl ControlRecord {
             Self::SnapshotHeader(header) => postcard::to_allocvec(header),
             Self::SnapshotFooter => Ok(Vec::new()),
         };
-        value.expect("control records have nothing that postcard cannot write")
+        value.expect("postcard can encode every control record")
     }
 
+    /// Decodes a control record from its key and value. Returns `None` for an unknown record type.
     fn parse(key: &[u8], value: &[u8]) -> Result<Option<Self>, BadControlBatch> {
         let [_, _, hi, lo] = *key else { return Err(BadControlBatch) };
         fn read<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, BadControlBatch> {
-            // Fields that a later release adds at the end are passed over.
+            // Ignore trailing bytes, which are fields that a later release has appended.
             postcard::take_from_bytes(value).map(|(record, _)| record).map_err(|_| BadControlBatch)
         }
         Ok(Some(match i16::from_be_bytes([hi, lo]) {
@@ -91,7 +93,8 @@ impl ControlRecord {
     }
 }
 
-/// A batch of control records, still without offset and epoch.
+/// Builds a control batch from `records`. The batch has no offset or epoch until [`LogBatch::stamped`] assigns
+/// them.
 pub fn control_batch(records: &[ControlRecord], now: Timestamp) -> ValidBatch {
     let mut builder = Builder::new(Codec::None).control();
     for record in records {
@@ -103,7 +106,7 @@ pub fn control_batch(records: &[ControlRecord], now: Timestamp) -> ValidBatch {
     builder.build()
 }
 
-/// The control records of a batch, each with its offset.
+/// Decodes the control records of a batch, each with its offset. Skips records of unknown types.
 pub fn control_records(batch: &Bytes) -> Result<Vec<(Offset, ControlRecord)>, BadControlBatch> {
     let mut found = Vec::new();
     for record in batch::records(batch).map_err(|_| BadControlBatch)? {
@@ -115,16 +118,16 @@ pub fn control_records(batch: &Bytes) -> Result<Vec<(Offset, ControlRecord)>, Ba
     Ok(found)
 }
 
-/// A batch of the metadata log as it is stored, header first.
+/// A record batch of the metadata log in its stored form, together with its parsed header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBatch {
     pub header: BatchHeader,
-    /// All of it.
+    /// The complete encoded batch, including the header.
     pub bytes: Bytes,
 }
 
 impl LogBatch {
-    /// A batch of the leader's, at its place in the log.
+    /// Assigns the base offset and leader epoch to a batch that the leader is about to append.
     pub fn stamped(batch: &ValidBatch, base: Offset, epoch: LeaderEpoch) -> Self {
         let stamped = stamp(batch, base, epoch, None);
         let mut bytes = BytesMut::with_capacity(stamped.size_bytes());
@@ -133,8 +136,8 @@ impl LogBatch {
         Self { header: stamped.header, bytes: bytes.freeze() }
     }
 
-    /// The whole batches at the front of `bytes`. What follows the last whole one is left out, as a leader may cut a
-    /// reply anywhere; a batch that is whole and wrong ends the list with `Err`.
+    /// Iterates over the complete batches at the front of `bytes`. Ignores a trailing partial batch, because a
+    /// leader may truncate a reply at any byte. A corrupt batch yields `Err` and ends the iteration.
     pub fn split(mut bytes: Bytes) -> impl Iterator<Item = Result<Self, BadBatch>> {
         let mut is_over = false;
         std::iter::from_fn(move || {
@@ -158,7 +161,7 @@ impl LogBatch {
     }
 }
 
-/// A peer sent bytes that are no batch.
+/// The error returned when bytes received from a peer are not a valid record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadBatch;
 
@@ -189,7 +192,7 @@ mod tests {
         let batch = control_batch(&samples(), Timestamp(1));
         let batch = LogBatch::stamped(&batch, Offset(10), LeaderEpoch(3));
         assert!(batch.header.attributes.is_control());
-        let read = control_records(&batch.bytes).expect("it was just written");
+        let read = control_records(&batch.bytes).expect("a freshly built batch decodes");
         let offsets: Vec<i64> = read.iter().map(|(offset, _)| offset.0).collect();
         assert_eq!(offsets, [10, 11, 12, 13]);
         assert_eq!(read.into_iter().map(|(_, record)| record).collect::<Vec<_>>(), samples());

@@ -1,37 +1,39 @@
-//! The state of the quorum as operators see it (DescribeQuorum, KIP-595, KIP-836).
+//! Reports the state of the quorum to operators (DescribeQuorum, KIP-595, KIP-836).
 
 use super::voters::ReplicaKey;
 use super::{Quorum, Role};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Instant;
 
-/// The quorum as its leader sees it; on others only what they know.
+/// The status of the quorum as one replica sees it. Only the leader knows the observers and the progress of
+/// each replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumStatus {
     /// The leader, if one is known.
     pub leader: Option<ReplicaKey>,
     pub epoch: LeaderEpoch,
-    /// Exclusive; everything below is committed.
+    /// The exclusive end of the committed records.
     pub high_watermark: Offset,
     pub voters: Vec<ReplicaStatus>,
-    /// Replicas that fetch and do not vote.
+    /// The replicas that fetch from the leader but do not vote.
     pub observers: Vec<ReplicaStatus>,
 }
 
-/// How far one replica is.
+/// The replication progress of one metadata log replica, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     pub replica: ReplicaKey,
-    /// Its log end; `None` if it was not heard in this epoch.
+    /// The replica's log end offset, or `None` if the replica has not fetched in this epoch.
     pub log_end: Option<Offset>,
-    /// When it fetched last.
+    /// The time of the replica's latest fetch in this epoch.
     pub fetched_at: Option<Instant>,
-    /// When it last had everything.
+    /// The last time at which the replica fetched from the leader's log end, and was thus fully caught up.
     pub caught_up_at: Option<Instant>,
 }
 
 impl Quorum {
-    /// How far a replica is. Only the leader knows.
+    /// Returns the replication progress of `replica`. The progress fields are `None` unless this replica is the
+    /// leader.
     pub fn status_of(&self, replica: ReplicaKey, now: Instant) -> ReplicaStatus {
         let unknown = ReplicaStatus { replica, log_end: None, fetched_at: None, caught_up_at: None };
         match &self.role {
@@ -51,7 +53,7 @@ impl Quorum {
         }
     }
 
-    /// The quorum as this replica sees it.
+    /// Returns the status of the quorum as this replica sees it.
     pub fn describe(&self, now: Instant) -> QuorumStatus {
         let status = |replica: ReplicaKey| self.status_of(replica, now);
         let observers: Vec<ReplicaKey> = match &self.role {

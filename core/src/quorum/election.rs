@@ -1,4 +1,4 @@
-//! Elections: looking for a leader, asking whether one would win (pre-vote, KIP-996), and asking for votes.
+//! Leader discovery and elections: probing for the leader, the pre-vote (KIP-996), and the vote itself.
 
 use super::exchange::{Effect, Event, VoteRecord};
 use super::follower::Observer;
@@ -13,30 +13,31 @@ use crate::time::{Instant, Now};
 use crate::{guard, planted};
 use std::time::Duration;
 
-/// What a voter without a leader has.
+/// The state of a voter that knows of no leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Unattached {
-    /// When it stops waiting for a leader and asks whether it may be one.
+    /// The time at which the voter stops waiting for a leader and starts a pre-vote.
     pub election_at: Instant,
-    /// When it asks the next peer who leads.
+    /// The time at which the voter next probes a peer to find the leader.
     pub probe_at: Instant,
 }
 
-/// What a prospective or a candidate has.
+/// The state of one round of pre-votes or votes, held by a prospective or a candidate.
 #[derive(Clone, Debug)]
 pub struct Poll {
-    /// Who said yes, itself included, with the disk that said so.
+    /// The voters that granted their vote, each with its directory id. Includes this replica if it is a voter.
     pub granted: SortedMap<BrokerId, DirectoryId>,
-    /// Who said no.
+    /// The voters that rejected the vote request.
     pub rejected: SortedSet<BrokerId>,
-    /// When it stops waiting for answers.
+    /// The time at which this replica stops waiting for vote replies and abandons the round.
     pub ends_at: Instant,
-    /// The leader that it gave up.
+    /// The leader that this replica abandoned before it started the pre-vote, if any.
     pub lost: Option<ReplicaKey>,
 }
 
 impl Quorum {
-    /// The state of a replica without a leader, by whether it votes.
+    /// Returns the role for this replica while it has no leader: `Unattached` if it can campaign, and otherwise
+    /// `Observer`.
     pub(super) fn detached(&self, now: Instant, election_delay: Duration) -> Role {
         if self.may_lead() {
             Role::Unattached(Unattached { election_at: now + election_delay, probe_at: now })
@@ -45,7 +46,7 @@ impl Quorum {
         }
     }
 
-    /// How long a voter waits for a leader to show up before it campaigns.
+    /// Returns a randomised time for which a voter waits for a leader before it campaigns.
     fn election_delay(&mut self) -> Duration {
         self.config.election_timeout + self.random.up_to(self.config.election_timeout)
     }
@@ -54,7 +55,7 @@ impl Quorum {
         self.config.election_timeout / 4 + self.random.up_to(self.config.election_timeout / 4)
     }
 
-    /// A newer epoch, whose leader is not known.
+    /// Moves to a newer epoch whose leader is not known yet, stepping down first if this replica is the leader.
     pub(super) fn enter_epoch(&mut self, now: Now, epoch: LeaderEpoch, out: &mut Outbox<Effect>) {
         self.leave_leadership("another replica is in a newer epoch", out);
         self.promise(VoteRecord { epoch, voted_for: None }, out);
@@ -75,7 +76,8 @@ impl Quorum {
         }
     }
 
-    /// Asks some other voter who leads; while none is known, some peer that is there.
+    /// Sends a fetch to a random other voter, whose reply names the leader. If no voters are known, picks one
+    /// of the discovered peers instead.
     pub(super) fn probe(&mut self, out: &mut Outbox<Effect>) {
         let me = self.me.id;
         let mut others: Vec<BrokerId> =
@@ -91,7 +93,8 @@ impl Quorum {
         self.send(to, Message::Fetch(request), out);
     }
 
-    /// Whoever leads counts what a fetch names as held, also one that only looks for the leader (CQ-02).
+    /// Builds a fetch request at the flushed end of the log. A leader counts the offset of every fetch as an
+    /// acknowledgement, even if the fetch only probes for the leader (CQ-02).
     pub(super) fn fetch_request(&mut self) -> FetchRequest {
         let offset = planted!(QuorumFetchFlushed, self.log.end, self.log.flushed);
         FetchRequest {
@@ -103,7 +106,8 @@ impl Quorum {
         }
     }
 
-    /// Asks the others whether they would vote for this replica. `lost` is the leader it gave up.
+    /// Starts a pre-vote, or an election directly if this replica is the sole voter. `lost_leader` is the
+    /// leader that this replica has just abandoned, if any.
     pub(super) fn campaign(&mut self, now: Now, lost: Option<ReplicaKey>, out: &mut Outbox<Effect>) {
         if !self.may_lead() {
             self.role = self.detached(now.mono, Duration::ZERO);
@@ -133,7 +137,7 @@ impl Quorum {
         }
     }
 
-    /// Becomes a candidate of the next epoch.
+    /// Moves to the next epoch as a candidate, votes for this replica, and requests the other votes.
     fn run_for_leader(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let epoch = self.epoch().next();
         let poll = self.open_poll(now, None);
@@ -149,7 +153,8 @@ impl Quorum {
         self.ask_for_votes(false, out);
     }
 
-    /// Nobody won: waits a little, so that the others are not met again at the same moment.
+    /// Abandons a vote round that this replica did not win. The next campaign starts after a short random
+    /// delay, so that competing voters do not collide again.
     pub(super) fn poll_timeout(&mut self, now: Now) {
         let delay = self.random.up_to(self.config.election_timeout / 4);
         self.role = self.detached(now.mono, delay);
@@ -188,13 +193,15 @@ impl Quorum {
         self.send(from.id, Message::VoteReply(reply), out);
     }
 
-    /// Whether the asker's log has everything that may be committed as far as this one tells.
+    /// Returns whether the candidate's log is at least as up to date as the local log, and so contains every
+    /// local record that may be committed.
     fn is_up_to_date(&self, request: &VoteRequest) -> bool {
         let is_up_to_date = (request.last_epoch, request.end) >= (self.log.last_epoch(), self.log.end);
         guard!(QuorumVoteLogUpToDate, is_up_to_date)
     }
 
-    /// A pre-vote: no while a leader is known to be alive (KIP-996).
+    /// Decides a pre-vote request. Grants it only if no leader is known to be alive (KIP-996) and the
+    /// requester's log is up to date.
     fn would_vote(&self, request: &VoteRequest) -> bool {
         let has_live_leader = match &self.role {
             Role::Leader(_) => true,
@@ -255,12 +262,13 @@ impl Quorum {
         poll.rejected.insert(from.id);
         let known = reply.leader.filter(|_| reply.epoch == self.vote.epoch);
         if let Some(leader) = known.filter(|leader| self.dead != Some(leader.id)) {
-            // It leads still, or others hear it: this replica was cut off alone.
+            // The leader is still active, or other voters still reach it: only this replica was disconnected.
             return self.learn_leader(now, reply.epoch, Some(leader), out);
         }
         self.count_rejections(now);
     }
 
+    /// Ends the vote round early, after a short random delay, if the rejections make a majority impossible.
     fn count_rejections(&mut self, now: Now) {
         let (len, majority) = (self.voters().len(), self.voters().majority());
         let (Role::Prospective(poll) | Role::Candidate(poll)) = &mut self.role else { return };
@@ -270,8 +278,8 @@ impl Quorum {
         }
     }
 
-    /// Whether so many votes elect. With disks not known, a wiped one could pass for the voter it replaced: then
-    /// everybody must agree that there is nothing to lose.
+    /// Returns whether `granted` votes win an election. A majority suffices if all directory ids are known.
+    /// Otherwise a wiped disk could pass for the voter that it replaced, so the vote must be unanimous.
     fn is_elected(voters: &VoterSet, granted: usize) -> bool {
         let needed = if voters.is_pinned() { voters.majority() } else { voters.len() };
         guard!(QuorumMajority, granted >= needed)
@@ -289,7 +297,8 @@ impl Quorum {
         }
     }
 
-    /// Elected: writes the epoch's first record, and who votes if nothing tells yet.
+    /// Makes the winning candidate the leader and appends the epoch's `LeaderChange` record. Also appends a
+    /// voters record if the log has none or some directory ids are still unknown.
     fn lead(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let Role::Candidate(poll) = &self.role else { unreachable!("a leader was a candidate") };
         let granted = poll.granted.clone();
@@ -315,7 +324,8 @@ impl Quorum {
         self.append(now, LogBatch::stamped(&batch, epoch_start, epoch), out);
     }
 
-    /// Somebody told who leads, or that an epoch is newer.
+    /// Applies the epoch and leader that a peer reported: follows the leader if one is named, and otherwise
+    /// enters the epoch if it is newer.
     pub(super) fn learn_leader(
         &mut self,
         now: Now,
@@ -341,13 +351,15 @@ impl Quorum {
             return self.tell_of_recovery(from.id, begin.epoch, out);
         }
         if begin.to != DirectoryId::UNKNOWN && begin.to != self.me.directory_id {
-            // Meant for the disk that this one replaced. It is a leader all the same.
+            // The message was addressed to the disk that this replica replaced. The sender is still a valid
+            // leader.
             out.push(Effect::Log(Event::ForeignDirectory(self.me)));
         }
         self.follow(now, begin.epoch, from, out);
     }
 
-    /// The leader stops: the best successor campaigns at once, the others a little later.
+    /// Handles the leader's resignation. The preferred successor campaigns immediately, and the other followers
+    /// wait according to their rank.
     pub(super) fn handle_end_epoch(&mut self, now: Now, from: ReplicaKey, end: &EndEpoch) {
         let backoff = self.config.retry_backoff;
         let me = self.me.id;
@@ -361,7 +373,8 @@ impl Quorum {
         state.lost_at = state.lost_at.min(now.mono + backoff * (2 * rank));
     }
 
-    /// The leader's process seems dead. Voters wait by rank, so that they do not meet in one election.
+    /// Handles the loss of the link to a peer. If the peer is the leader, its process is presumed dead, and the
+    /// followers campaign early, staggered by node id to avoid a split vote.
     pub(super) fn link_down(&mut self, now: Now, peer: BrokerId) {
         let is_leader = self.leader().is_some_and(|leader| leader.id == peer);
         if !is_leader || peer == self.me.id {

@@ -1,4 +1,4 @@
-//! The inputs, effects and settings of the quorum's machine.
+//! The inputs, effects and settings of the [`Quorum`](super::Quorum) state machine.
 
 use super::control::LogBatch;
 use super::message::{FetchReply, Message, SnapshotChunk, SnapshotId};
@@ -10,21 +10,24 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Time-outs and limits.
+/// The timeouts and size limits of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// `controller.quorum.election.timeout.ms`: how long an election may stay without a winner.
+    /// `controller.quorum.election.timeout.ms`: the base for the randomised time that a voter waits for a
+    /// leader before it campaigns.
     pub election_timeout: Duration,
-    /// `controller.quorum.fetch.timeout.ms`: how long a leader may be silent to a follower, and half as long again a
-    /// majority to a leader.
+    /// `controller.quorum.fetch.timeout.ms`: how long a follower waits for a fetch reply before it abandons the
+    /// leader. A leader resigns if no majority has fetched for 1.5 times this long.
     pub fetch_timeout: Duration,
-    /// How long a leader keeps a fetch with nothing to send. Its answers are its signs of life.
+    /// The longest time for which the leader parks a fetch when it has nothing to send. The replies also serve
+    /// as the leader's heartbeats.
     pub fetch_wait_max: Duration,
-    /// How long to wait before something that failed is tried again.
+    /// The base delay before a failed request or a probe for the leader is retried.
     pub retry_backoff: Duration,
-    /// `controller.quorum.fetch.max.bytes`: the most bytes of records in one answer, unless its first batch is larger.
+    /// `controller.quorum.fetch.max.bytes`: the maximum size of the records in one fetch reply. A larger first
+    /// batch is still sent.
     pub fetch_bytes_max: usize,
-    /// `controller.quorum.fetch.snapshot.max.bytes`: the most bytes of a snapshot in one answer.
+    /// `controller.quorum.fetch.snapshot.max.bytes`: the maximum number of snapshot bytes in one reply.
     pub snapshot_piece_bytes_max: usize,
 }
 
@@ -41,247 +44,260 @@ impl Default for QuorumConfig {
     }
 }
 
-/// `(epoch, voted for)`, the one record that must survive every crash.
+/// A replica's current epoch and its vote in that epoch. Raft requires this record to survive every crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteRecord {
-    /// The newest epoch heard of.
+    /// The highest leader epoch that the replica has seen.
     pub epoch: LeaderEpoch,
-    /// Who has this replica's vote in it.
+    /// The candidate that the replica voted for in `epoch`, if any.
     pub voted_for: Option<ReplicaKey>,
 }
 
-/// What a replica of the metadata log was found to hold when its node started.
+/// The state of a metadata log replica that was recovered from disk at node startup.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Recovered {
-    /// What `quorum-state` says; `None` if there never was one.
+    /// The contents of the `quorum-state` file, or `None` if the file was never written.
     pub vote: Option<VoteRecord>,
-    /// Where the log begins: at the end of a snapshot, or at nought.
+    /// The start of the log: the end of a snapshot, or offset 0.
     pub start: SnapshotId,
-    /// The newest complete snapshot.
+    /// The id of the newest complete snapshot, if any.
     pub snapshot: Option<SnapshotId>,
-    /// The log end.
+    /// The log end offset.
     pub end: Offset,
-    /// Everything below is on the device; a process that died may have left more in the page cache.
+    /// The exclusive end of the records known to be on disk. A crashed process may have left later records in
+    /// the page cache only.
     pub flushed: Offset,
-    /// Which epochs wrote what of the log.
+    /// The start offset of each leader epoch in the log.
     pub epochs: Epochs,
-    /// The voters as configured, then as the snapshot and the log tell.
+    /// The history of voter sets: the snapshot's set or else the configured one, followed by the changes in the
+    /// log.
     pub voters: VoterHistory,
-    /// Whether snapshot or log told of voters: if not, the first leader writes them down.
+    /// Whether the snapshot or the log contains a voters record. If not, the first leader appends one.
     pub has_voters_record: bool,
 }
 
-/// What a quorum machine hears.
+/// An event that the [`Quorum`](super::Quorum) state machine handles.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A peer said something. Whatever it is, it is refused rather than believed.
+    /// A message arrived from a peer. The machine validates the message and does not trust its contents.
     Received {
-        /// Who.
+        /// The replica that sent the message.
         from: ReplicaKey,
         message: Message,
-        /// Batches or a piece of a snapshot.
+        /// The record batches of a fetch reply, or the bytes of a snapshot chunk.
         payload: Bytes,
     },
-    /// A connection to a peer stands.
+    /// A connection to the peer has been established.
     LinkUp(BrokerId),
-    /// A peer's process is likely dead: its connection was reset and new ones are refused.
+    /// The peer's process is probably dead: its connection was reset, and new connections are refused.
     LinkDown(BrokerId),
-    /// The controller appends. Only on the leader; plans for others only while [`super::Quorum::is_active`].
+    /// The controller proposes a batch to append. Allowed only on the leader. The controller plans changes for
+    /// requesters only while [`super::Quorum::is_active`].
     Propose(ValidBatch),
-    /// Everything below is on the device.
+    /// A log flush has completed: all records below `through` are on disk.
     Flushed {
-        /// Exclusive.
+        /// The exclusive end of the flushed records.
         through: Offset,
     },
-    /// The record is on the device.
+    /// The shell has persisted this vote record, as [`QuorumEffect::StoreVote`] requested.
     VoteStored(VoteRecord),
-    /// The shell has written the image at this end; the log before it is no longer needed.
+    /// The shell has written a snapshot of the metadata image with this id, so the log before the snapshot's
+    /// end is no longer needed.
     SnapshotTaken(SnapshotId),
-    /// [`Effect::InstallSnapshot`] is done.
+    /// The shell has completed [`QuorumEffect::InstallSnapshot`].
     SnapshotInstalled {
         id: SnapshotId,
-        /// The voters at its end; `None` if it holds none.
+        /// The voter set stored in the snapshot, or `None` if the snapshot has no voters record.
         voters: Option<VoterSet>,
     },
-    /// [`Effect::InstallSnapshot`] found damage; the download starts over.
+    /// [`QuorumEffect::InstallSnapshot`] failed because the snapshot is corrupt. The download restarts.
     SnapshotRejected(SnapshotId),
-    /// An operator adds a voter (KIP-853).
+    /// An operator requests the addition of a voter (KIP-853).
     AddVoter {
-        /// Named by the answer.
+        /// Identifies the request in the [`QuorumEffect::VoterChange`] reply.
         token: Token,
-        /// Who.
+        /// The node id of the new voter.
         id: BrokerId,
-        /// Its disk and where it is reached.
+        /// The directory id and endpoints of the new voter.
         voter: Voter,
-        /// How long it may take to catch up.
+        /// How long the leader waits for the new voter to catch up.
         wait: Duration,
     },
-    /// An operator removes a voter (KIP-853).
+    /// An operator requests the removal of a voter (KIP-853).
     RemoveVoter {
-        /// Named by the answer.
+        /// Identifies the request in the [`QuorumEffect::VoterChange`] reply.
         token: Token,
-        /// Who.
+        /// The voter to remove.
         voter: ReplicaKey,
     },
-    /// A voter is reached elsewhere now.
+    /// The endpoints of a voter have changed.
     UpdateVoter {
-        /// Who.
+        /// The node id of the voter to update.
         id: BrokerId,
-        /// The same disk, the new endpoints.
+        /// The voter's unchanged directory id and its new endpoints.
         voter: Voter,
     },
-    /// The node is about to stop.
+    /// The node is about to shut down, so a leader should hand over its leadership.
     Resign,
 }
 
-/// What a quorum machine asks for.
+/// An action that the [`Quorum`](super::Quorum) state machine requests from its shell. The shell must carry out
+/// storage effects in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Tell a peer something.
+    /// Send a message to a peer.
     Send {
-        /// Whom.
+        /// The node to send the message to.
         to: BrokerId,
         message: Message,
     },
-    /// Answer a fetch with the log's batches in the range, as many whole ones as fit one frame.
+    /// Reply to a fetch with the log's batches in `from..until`, limited to the complete batches that fit in
+    /// one frame.
     SendRecords {
-        /// Whom.
+        /// The node that sent the fetch.
         to: BrokerId,
-        /// The answer's header.
+        /// The fetch reply that accompanies the batches.
         reply: FetchReply,
-        /// From this batch boundary on.
+        /// The first offset to send, which is a batch boundary.
         from: Offset,
-        /// Exclusive.
+        /// The exclusive end of the offsets to send.
         until: Offset,
     },
-    /// Answer with a piece of the snapshot; the shell fills in `size` (`None` if the file is gone).
+    /// Reply to a snapshot fetch with a chunk of the snapshot file. The shell fills in `size`, or leaves it
+    /// `None` if the file no longer exists.
     SendChunk {
-        /// Whom.
+        /// The node that requested the snapshot chunk.
         to: BrokerId,
-        /// The answer's header.
+        /// The reply that accompanies the snapshot bytes.
         chunk: SnapshotChunk,
     },
-    /// Append behind the last batch. A storage effect: in order.
+    /// Append the batch at the end of the log. This is a storage effect, so the shell carries it out in order.
     Append(LogBatch),
-    /// Cut the log's end, durably. A storage effect.
+    /// Truncate the log durably. This is a storage effect.
     Truncate {
-        /// The new end, a batch boundary.
+        /// The new log end offset, which is a batch boundary.
         to: Offset,
     },
-    /// Empty the log and let it begin at a snapshot that is installed. A storage effect.
+    /// Delete all records and restart the log at the end of this installed snapshot. This is a storage effect.
     Reset(SnapshotId),
-    /// Let the log begin at a snapshot. A storage effect.
+    /// Advance the log start to the end of this snapshot. This is a storage effect.
     AdvanceLogStart(SnapshotId),
-    /// Write a piece of a snapshot that is being fetched. A storage effect.
+    /// Write one chunk of the snapshot that is being downloaded. This is a storage effect.
     WriteSnapshot {
         id: SnapshotId,
-        /// Where; 0 begins anew.
+        /// The byte position of the chunk in the snapshot file. Position 0 restarts the file.
         position: u64,
-        /// The piece.
+        /// The contents of the snapshot chunk.
         bytes: Bytes,
     },
-    /// All pieces are there: check the snapshot, make it durable and load it; answered by
-    /// [`Input::SnapshotInstalled`] or [`Input::SnapshotRejected`]. A storage effect.
+    /// Verify, persist and load a completely downloaded snapshot. The shell replies with
+    /// [`QuorumInput::SnapshotInstalled`] or [`QuorumInput::SnapshotRejected`]. This is a storage effect.
     InstallSnapshot(SnapshotId),
-    /// Sync the log; answered by [`Input::Flushed`].
+    /// Sync the log to disk. The shell replies with [`QuorumInput::Flushed`].
     Flush,
-    /// Store durably; answered by [`Input::VoteStored`].
+    /// Persist the vote record. The shell replies with [`QuorumInput::VoteStored`].
     StoreVote(VoteRecord),
-    /// Everything below is committed, and on this replica's device.
+    /// The high watermark has advanced: all records below `through` are committed, and the shell can apply
+    /// them.
     Committed {
-        /// Exclusive.
+        /// The new high watermark, which is the exclusive end of the committed records.
         through: Offset,
     },
-    /// The answer to [`Input::AddVoter`] or [`Input::RemoveVoter`].
+    /// The reply to [`QuorumInput::AddVoter`] or [`QuorumInput::RemoveVoter`].
     VoterChange {
         token: Token,
-        /// Done, or why not.
+        /// `Ok` if the voter change is committed, or the reason why it failed.
         result: Result<(), VoterChangeError>,
     },
-    /// What an operator should read.
+    /// Report an event in the node's log for operators.
     Log(Event),
-    /// This replica contradicts a committed record: it must not go on.
+    /// Stop the node for the given reason: the leader's log contradicts a record committed here, or a rival
+    /// recovered quorum is already running.
     Halt(&'static str),
 }
 
-/// Why voters stay as they are.
+/// The reason why a request to add or remove a voter failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterChangeError {
-    /// This replica does not lead (any more; the change may still become committed).
+    /// This replica is not the leader. If it lost the leadership after accepting the change, the change may
+    /// still be committed.
     NotLeader,
-    /// No record of this epoch is committed yet, or another change is under way (CQ-05): try again.
+    /// The leader has not yet committed a record of its epoch, or another voter change is in progress (CQ-05).
+    /// The requester should retry.
     Busy,
-    /// The new voter has not caught up in time: it must run as an observer first.
+    /// The new voter did not catch up in time. It must run as an observer first.
     NotCaughtUp,
-    /// There is a voter of that id.
+    /// A voter with this node id already exists.
     Duplicate,
-    /// There is no such voter.
+    /// The replica to remove is not a voter.
     Unknown,
-    /// The last voter stays.
+    /// The only remaining voter cannot be removed.
     LastVoter,
 }
 
-/// What happened, for the log that operators read.
+/// A quorum event that the shell reports in the node's log for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Nothing was heard of the leader for too long, or its process is gone.
+    /// This replica abandoned its leader, because the fetch timeout expired or the leader's process appears
+    /// dead.
     LeaderLost {
-        /// Who led.
+        /// The leader that this replica abandoned.
         leader: ReplicaKey,
-        /// Whether its process seems dead, rather than silent.
+        /// Whether the leader's process appears dead, as opposed to merely unresponsive.
         is_dead: bool,
     },
-    /// This replica asks for votes.
+    /// This replica became a candidate and is requesting votes.
     Campaign {
-        /// In which epoch.
+        /// The epoch of the election.
         epoch: LeaderEpoch,
     },
-    /// This replica leads.
+    /// This replica won an election and is now the leader.
     Elected {
-        /// In which epoch.
+        /// The epoch that this replica now leads.
         epoch: LeaderEpoch,
-        /// Who voted for it.
+        /// The voters that voted for this replica.
         granting: Vec<BrokerId>,
     },
-    /// This replica follows a leader.
+    /// This replica started to follow a leader.
     Following {
-        /// Whom.
+        /// The leader that this replica now follows.
         leader: ReplicaKey,
-        /// In which epoch.
+        /// The epoch of the followed leader.
         epoch: LeaderEpoch,
     },
-    /// This replica led and does no more.
+    /// This replica is no longer the leader.
     Resigned {
-        /// In which epoch it led.
+        /// The epoch in which this replica was the leader.
         epoch: LeaderEpoch,
         why: &'static str,
-        /// Whether it was asked to, as its node stops in good order.
+        /// Whether the leader resigned because its node is shutting down cleanly.
         is_asked: bool,
     },
-    /// The log's end was cut because the leader never had it.
+    /// This replica truncated its log to remove records that the leader does not have.
     Truncated {
-        /// The end before.
+        /// The log end offset before the truncation.
         from: Offset,
-        /// The end now.
+        /// The log end offset after the truncation.
         to: Offset,
     },
-    /// The voters are others now (committed or not).
+    /// The latest voter set has changed. The new set may not be committed yet.
     Voters(VoterSet),
-    /// Who asked is not the disk that the voters know under this id.
+    /// A leader's `BeginEpoch` named a directory id other than this replica's: the voter set lists a different
+    /// disk for this node id. Holds the local replica's key.
     ForeignDirectory(ReplicaKey),
-    /// This candidate asked for the vote of the disk that this one replaced.
+    /// The given candidate requested a vote from the disk that this replica replaced.
     VoteOfLostDisk(ReplicaKey),
-    /// This node belongs to another recovery of the same lost quorum.
+    /// The given peer belongs to a rival quorum: a separate recovery of the same lost quorum.
     RivalQuorum(BrokerId),
-    /// Two leaders in one epoch: it cannot be.
+    /// Two replicas claim to be the leader of the same epoch, which violates Raft's election safety.
     SecondLeader {
-        /// Whom this replica follows.
+        /// The leader that this replica already knows for the epoch.
         known: ReplicaKey,
-        /// Who claims to lead.
+        /// The other replica that claims to be the leader of the same epoch.
         claims: ReplicaKey,
     },
-    /// A peer sent what is no log.
+    /// The given peer sent batches that are corrupt or do not continue the local log.
     BadRecords(ReplicaKey),
-    /// The log begins after this replica's end: a snapshot is fetched.
+    /// This replica started to download a snapshot, because the leader's log no longer covers its fetch offset.
     FetchingSnapshot(SnapshotId),
 }

@@ -1,5 +1,5 @@
-//! Following: fetching the leader's log, cutting records that it does not have, and loading a snapshot where its log
-//! begins later.
+//! The follower and observer roles: fetching the leader's log, truncating diverged records, and downloading a
+//! snapshot when the leader's log starts after the local log end.
 
 use super::control::LogBatch;
 use super::exchange::{Effect, Event, VoteRecord};
@@ -13,56 +13,59 @@ use crate::{guard, planted};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// No deadline: something else will call.
+/// A delay long enough to act as no deadline. Used while a snapshot is being installed, because the shell's
+/// reply triggers the next fetch.
 const FAR: Duration = Duration::from_secs(86_400);
 
-/// What a follower has.
+/// The state of a voter that replicates the leader's log.
 #[derive(Clone, Debug)]
 pub struct Follower {
-    /// Whom it copies.
+    /// The leader that this follower fetches from.
     pub leader: ReplicaKey,
-    /// When it gives the leader up.
+    /// The time at which the follower abandons the leader and campaigns, unless a fetch reply arrives first.
     pub lost_at: Instant,
-    /// Whether the leader has answered a fetch since: then it is alive, and no pre-vote is given (KIP-996).
+    /// Whether this leader has replied to a fetch. If so, the follower considers the leader alive and rejects
+    /// pre-votes (KIP-996).
     pub has_fetched: bool,
-    /// The copying.
+    /// The state of the follower's fetch requests to the leader.
     pub fetcher: Fetcher,
 }
 
-/// What an observer has.
+/// The state of a replica that replicates the leader's log but does not vote.
 #[derive(Clone, Debug)]
 pub struct Observer {
-    /// Whom it copies, once it is found.
+    /// The leader that this observer fetches from, or `None` while it is searching for one.
     pub leader: Option<ReplicaKey>,
-    /// When it looks for another leader.
+    /// The time at which the observer abandons the leader and searches for another, unless a fetch reply
+    /// arrives first.
     pub lost_at: Instant,
-    /// The copying.
+    /// The state of the observer's fetch requests.
     pub fetcher: Fetcher,
 }
 
 impl Observer {
-    /// An observer that looks for the leader.
+    /// Creates the state of an observer that has yet to find the leader.
     pub(super) const fn searching(now: Instant) -> Self {
         Self { leader: None, lost_at: now, fetcher: Fetcher::new(now) }
     }
 }
 
-/// One request at a time to the leader.
+/// Tracks a follower's or observer's fetches of records and snapshot chunks. At most one request is in flight.
 #[derive(Clone, Debug)]
 pub struct Fetcher {
-    /// When something is to be sent, or sent again.
+    /// The time at which the next request is sent, or an unanswered request is retried.
     pub due_at: Instant,
-    /// The request whose answer is waited for.
+    /// The correlation id of the request in flight, if any.
     in_flight: Option<u64>,
-    /// When that, or the last one, was sent.
+    /// The time at which the most recent request was sent.
     asked_at: Instant,
-    /// Whether the last answer was of no use, so that the next request waits for `due_at`.
+    /// Whether the last reply was unusable, so that the next request must wait until `due_at`.
     is_backing_off: bool,
-    /// The leader's high watermark, as it told last.
+    /// The highest high watermark that the leader has reported.
     high_watermark: Offset,
-    /// The snapshot that is being fetched, and how much of it is here.
+    /// The snapshot that is being downloaded, and the number of bytes received so far.
     download: Option<(SnapshotId, u64)>,
-    /// Whether the shell is loading it.
+    /// Whether the download is complete and the shell is installing the snapshot.
     is_installing: bool,
 }
 
@@ -89,12 +92,14 @@ impl Quorum {
         }
     }
 
-    /// When a leader that stays silent from now on is given up.
+    /// Returns the time at which to abandon the leader if it sends no reply from now on: the fetch timeout plus
+    /// jitter.
     fn lost_at(&mut self, now: Now) -> Instant {
         now.mono + self.config.fetch_timeout + self.random.up_to(self.config.fetch_timeout / 4)
     }
 
-    /// Copies this leader from now on.
+    /// Starts to replicate from `leader` in `epoch`, as a follower or observer. Does nothing if the epoch is
+    /// stale or its leader is already known.
     pub(super) fn follow(
         &mut self,
         now: Now,
@@ -162,14 +167,16 @@ impl Quorum {
         }
     }
 
-    /// Asks again at once, for the answer may be lost.
+    /// Sends a new fetch immediately if this replica is a follower or observer. The new request replaces any
+    /// request in flight, whose reply may be lost.
     pub(super) fn fetch_again(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.fetcher_mut().is_some() {
             self.fetch(now, out);
         }
     }
 
-    /// Sends the next request. Its offset acknowledges, so everything must be on the device (CQ-02).
+    /// Sends the next fetch for records or for a snapshot chunk. The fetch offset acknowledges all earlier
+    /// records, so an unflushed log is flushed first (CQ-02).
     fn fetch(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let Some(leader) = self.leader() else { return };
         let retry_at = now.mono + self.config.fetch_wait_max * 2;
@@ -200,7 +207,8 @@ impl Quorum {
         self.send(leader.id, message, out);
     }
 
-    /// Whether this answers what the follower waits for. A late one of another leadership must not touch the log
+    /// Returns whether a reply matches the request in flight to the current leader. If so, completes the
+    /// request and extends the leader's expiry. A late reply from another leadership must not modify the log
     /// (PR-11).
     fn takes_reply(&mut self, now: Now, from: ReplicaKey, correlation: u64) -> bool {
         let lost_at = self.lost_at(now);
@@ -222,7 +230,7 @@ impl Quorum {
         true
     }
 
-    /// Tries again after a while.
+    /// Abandons the request in flight and schedules the next fetch after a backoff.
     fn back_off(&mut self, now: Now) {
         let due_at = now.mono + self.config.retry_backoff * 2;
         if let Some(fetcher) = self.fetcher_mut() {
@@ -252,7 +260,8 @@ impl Quorum {
         }
         match reply.outcome {
             FetchOutcome::Records { high_watermark } => {
-                // The leader had no more when it was asked. A process that stood still may read the answer much later.
+                // The reply proves freshness only as of the time of the request, because a paused process may
+                // read the reply much later.
                 let mut asked_at = self.current_at;
                 if let Some(fetcher) = self.fetcher_mut() {
                     fetcher.high_watermark = fetcher.high_watermark.max(high_watermark);
@@ -292,13 +301,14 @@ impl Quorum {
         if are_voters_changed {
             self.voters_changed(now, out);
         }
-        // What was appended is acknowledged by the next fetch, so that waits for the device.
+        // The next fetch acknowledges the appended records, so it must wait for the flush.
         if !planted!(QuorumFetchFlushed, false, has_grown) {
             self.follow_high_watermark(now, out);
         }
     }
 
-    /// Appends a batch of the leader's; `None` if it does not follow on the log. Tells whether the voters changed.
+    /// Appends one batch fetched from the leader, and returns whether the batch changed the voters. Returns
+    /// `None` if the batch does not continue the log or its control records cannot be decoded.
     fn take_batch(&mut self, batch: LogBatch, out: &mut Outbox<Effect>) -> Option<bool> {
         let header = &batch.header;
         let epochs = self.log.last_epoch().max(LeaderEpoch(0))..=self.epoch();
@@ -311,7 +321,8 @@ impl Quorum {
         Some(are_voters_changed)
     }
 
-    /// Cuts what the leader never had, by epoch and offset, never by high watermark (PR-01, PR-02).
+    /// Truncates the records that the leader does not have. The truncation point comes from the diverging epoch
+    /// and its end offset, never from the high watermark (PR-01, PR-02).
     fn cut(&mut self, now: Now, epoch: LeaderEpoch, end: Offset, out: &mut Outbox<Effect>) {
         let (from, to) = (self.log.end, self.log.cut_for(epoch, end));
         if to >= from || to < Offset::ZERO {
@@ -332,7 +343,8 @@ impl Quorum {
         self.fetch_again(now, out);
     }
 
-    /// Moves the high watermark as far as the leader says and this log is on the device; then asks for more.
+    /// Advances the high watermark to the leader's, limited to the flushed end of the local log. Then sends the
+    /// next fetch, unless one is in flight or backing off.
     pub(super) fn follow_high_watermark(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let flushed = self.log.flushed;
         let Some(fetcher) = self.fetcher_mut() else { return };
@@ -371,7 +383,7 @@ impl Quorum {
         let Some(fetcher) = self.fetcher_mut() else { return };
         let Some((id, position)) = fetcher.download else { return };
         let Some(size) = chunk.size else {
-            // The leader has a newer one by now.
+            // The leader has replaced this snapshot with a newer one.
             fetcher.download = None;
             return self.fetch(now, out);
         };
@@ -403,7 +415,7 @@ impl Quorum {
         if !is_wanted || id.end <= self.high_watermark {
             return;
         }
-        let fetcher = self.fetcher_mut().expect("it was there");
+        let fetcher = self.fetcher_mut().expect("the role has a fetcher");
         fetcher.download = None;
         fetcher.is_installing = false;
         self.log.reset(id, voters);
@@ -422,14 +434,14 @@ impl Quorum {
         }
     }
 
-    /// The newest set of voters is another: this replica may have become one, or ceased to be.
+    /// Reacts to a change of the latest voter set, which may have added or removed this replica.
     pub(super) fn voters_changed(&mut self, now: Now, out: &mut Outbox<Effect>) {
         out.push(Effect::Log(Event::Voters(self.voters().clone())));
         self.store_vote(out);
         self.reclassify(now);
     }
 
-    /// Becomes what the voters make of it.
+    /// Switches between the observer role and the voter roles to match the latest voter set.
     fn reclassify(&mut self, now: Now) {
         let is_voter = self.may_lead();
         let lost_at = self.lost_at(now);

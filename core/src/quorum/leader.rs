@@ -1,4 +1,5 @@
-//! Leading: appending records, answering fetches, and working out what a majority has.
+//! The leader role: appending records, serving fetches, and advancing the high watermark to the offset that a
+//! majority has flushed.
 
 use super::control::LogBatch;
 use super::exchange::{Effect, Event, VoterChangeError};
@@ -16,44 +17,47 @@ use crate::time::{Instant, Now};
 use crate::{guard, planted};
 use std::time::Duration;
 
-/// Replicas that a leader remembers; the one that was silent longest goes first.
+/// The maximum number of replicas whose progress a leader tracks. Beyond it, the leader evicts the replica
+/// whose last fetch is the oldest.
 const REPLICAS_MAX: usize = 1024;
 
-/// Why a leader stands down whose node is asked to stop.
+/// The resignation reason of a leader whose node is shutting down.
 pub(super) const STOPPING: &str = "the node stops";
 
-/// What a leader has.
+/// The state of the quorum's leader during one epoch.
 #[derive(Debug)]
 pub struct Leader {
-    /// Where its own first record stands.
+    /// The offset of the first record of this leader's epoch.
     pub epoch_start: Offset,
-    /// Who elected it.
+    /// The voters that voted for this leader.
     pub granting: Vec<BrokerId>,
-    /// Since when it leads.
+    /// The time at which this replica became the leader.
     pub since: Instant,
-    /// How far the others are, observers too.
+    /// The replication progress of the other replicas, including observers.
     pub(super) replicas: SortedMap<ReplicaKey, Progress>,
-    /// Fetches with nothing to send yet.
+    /// The fetches that wait for new records or a new high watermark, at most one per replica.
     parked: SortedMap<ReplicaKey, Parked>,
-    /// When it announces itself again to voters that were not heard.
+    /// The time at which the leader next sends `BeginEpoch` to the voters that have not fetched recently.
     pub(super) announce_at: Instant,
 }
 
-/// How far a replica is, as its fetches in this epoch told.
+/// The leader's record of one replica's progress, derived from that replica's fetches in the current epoch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Progress {
-    /// It holds everything below, on its device.
+    /// The replica's latest fetch offset. The replica has flushed all records below it.
     pub(super) end: Offset,
-    /// When it fetched last.
+    /// The time at which the replica's latest fetch arrived.
     pub(super) fetched_at: Instant,
-    /// The same, without fetches that may be old.
+    /// The arrival time of the replica's latest fetch that is known to be fresh. Fetches that arrive just after
+    /// a gap may have been delayed, and do not count.
     followed_at: Instant,
-    /// Its first fetch after its last silence.
+    /// The arrival time of the first fetch after the replica's latest gap in fetching, if there was such a gap.
     resumed_at: Option<Instant>,
-    /// When it last asked for what the leader did not have yet.
+    /// The last time at which the replica fetched from the leader's log end, and was thus fully caught up.
     pub(super) caught_up_at: Option<Instant>,
 }
 
+/// A fetch that the leader holds until it has something to send or the deadline passes.
 #[derive(Clone, Debug)]
 struct Parked {
     request: FetchRequest,
@@ -72,8 +76,11 @@ impl Leader {
         }
     }
 
-    /// A fetch does not say when it left. Those that end a silence may have lain in a buffer while this process stood still, and
-    /// their sender may follow another leader by now. So only a later one shows that it still follows.
+    /// Updates a replica's progress from a fetch at offset `end`.
+    ///
+    /// A fetch carries no send time. The fetches that end a gap of `silence_threshold` may have waited in a
+    /// buffer while this process was paused, and their sender may follow another leader by now. Only a fetch
+    /// that arrives at least a quarter of the threshold later proves that the sender still follows this leader.
     fn note(&mut self, from: ReplicaKey, end: Offset, log_end: Offset, now: Instant, silence: Duration) {
         let known = self.replicas.get(&from);
         let was_silent = known.map_or(self.since, |known| known.fetched_at) + silence <= now;
@@ -94,14 +101,14 @@ impl Leader {
 }
 
 impl Quorum {
-    /// Appends a batch of the controller's.
+    /// Assigns the next offset and the current epoch to a batch from the controller, and appends it.
     pub(super) fn propose(&mut self, now: Now, batch: &ValidBatch, out: &mut Outbox<Effect>) {
         assert!(matches!(self.role, Role::Leader(_)), "only the leader appends");
         let batch = LogBatch::stamped(batch, self.log.end, self.epoch());
         self.append(now, batch, out);
     }
 
-    /// Appends a batch of the leader's own and offers it to everybody.
+    /// Appends a batch that this leader created, requests a flush, and serves the parked fetches.
     pub(super) fn append(&mut self, now: Now, batch: LogBatch, out: &mut Outbox<Effect>) {
         let are_voters_changed = self.log.append(&batch).expect("the leader's own batches are readable");
         if are_voters_changed {
@@ -113,17 +120,19 @@ impl Quorum {
         self.announce(now, out);
     }
 
-    /// How long a majority may be silent before a leader stands down.
+    /// Returns how long a leader may go without fetches from a majority before it resigns.
     fn check_quorum_timeout(&self) -> Duration {
         self.config.fetch_timeout + self.config.fetch_timeout / 2
     }
 
-    /// Since when no majority was heard; `None` if there is nobody to hear.
+    /// Returns the latest time since which a majority of the voters has fetched. Returns `None` if this replica
+    /// is not the leader or is a majority on its own.
     pub(super) fn quorum_heard_at(&self) -> Option<Instant> {
         self.majority_at(|known| known.fetched_at)
     }
 
-    /// The latest time that a majority has reached.
+    /// Returns the latest instant that the `time` values of a majority of the voters have reached. Returns
+    /// `None` if this replica is not the leader or is a majority on its own.
     fn majority_at(&self, time: fn(&Progress) -> Instant) -> Option<Instant> {
         let Role::Leader(state) = &self.role else { return None };
         let others = self.voters().keys().filter(|key| key.id != self.me.id);
@@ -131,13 +140,14 @@ impl Quorum {
             .map(|key| state.replicas.get(&key).map_or(state.since, |known| time(known).max(state.since)))
             .collect();
         heard.sort_unstable();
-        // With the leader itself a majority is heard as long as this many others are.
+        // The leader counts towards the majority if it is a voter, so it needs this many other voters.
         let needed = self.voters().majority() - usize::from(self.is_voter());
         heard.len().checked_sub(needed).and_then(|at| heard.get(at).copied())
     }
 
-    /// Whether it leads, and a majority followed it so lately that nobody else can have been elected: half the time after
-    /// which they look for another. What a leader that is cut off says of brokers is nothing to rely on.
+    /// Returns whether this replica is the leader and a majority has fetched so recently that no other leader
+    /// can have been elected. The lease lasts half of the fetch timeout, after which followers campaign.
+    /// Without the lease, the leader may be partitioned, and its view of the brokers may be stale.
     pub fn is_followed(&self, now: Instant) -> bool {
         let followed_at = self.majority_at(|known| known.followed_at);
         matches!(self.role, Role::Leader(_))
@@ -167,7 +177,7 @@ impl Quorum {
         self.announce(now, out);
     }
 
-    /// Tells voters that have not fetched lately who leads.
+    /// Sends `BeginEpoch` to the voters that have not fetched recently, if an announcement is due.
     fn announce(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let (epoch, interval) = (self.epoch(), self.config.fetch_wait_max);
         let voters: Vec<ReplicaKey> = self.voters().keys().filter(|key| key.id != self.me.id).collect();
@@ -185,7 +195,8 @@ impl Quorum {
         }
     }
 
-    /// A fetch, in this order: fence, compare, only then count.
+    /// Handles a fetch request. The order matters: check the epoch, then check the log for divergence, and only
+    /// then count the fetch offset as an acknowledgement.
     pub(super) fn handle_fetch(
         &mut self,
         now: Now,
@@ -236,13 +247,15 @@ impl Quorum {
         FetchReply { epoch: self.epoch(), leader: self.leader(), correlation, outcome }
     }
 
-    /// How far records may be shown to others. A sole voter's vote is nowhere but in its log: what is not flushed
-    /// might be written again, differently, in the same epoch.
+    /// Returns the exclusive end of the records that other replicas may fetch. A sole voter serves only flushed
+    /// records: its epoch is persisted only in its log, so after a crash it could write different records at
+    /// unflushed offsets in the same epoch.
     fn shown_end(&self) -> Offset {
         if self.is_sole_voter() { self.log.flushed } else { self.log.end }
     }
 
-    /// Answers the parked fetches for which there is something, or that have waited long enough.
+    /// Replies to each parked fetch that has new records or a new high watermark to receive, or whose deadline
+    /// has passed.
     pub(super) fn serve_parked(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let (shown, high_watermark) = (self.shown_end(), self.high_watermark);
         let Role::Leader(state) = &mut self.role else { return };
@@ -283,7 +296,8 @@ impl Quorum {
         self.say(Effect::SendChunk { to: from.id, chunk }, out);
     }
 
-    /// What a majority of the voters holds on their devices, the leader itself up to its flushed end only (CQ-02).
+    /// Returns the highest offset up to which a majority of the voters has flushed the log. The leader's own
+    /// log also counts only up to its flushed end (CQ-02).
     fn majority_end(&self) -> Offset {
         let Role::Leader(state) = &self.role else { return Offset::ZERO };
         let own = planted!(QuorumLeaderFlushed, self.log.end, self.log.flushed);
@@ -302,7 +316,8 @@ impl Quorum {
     pub(super) fn advance_high_watermark(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let Role::Leader(state) = &self.role else { return };
         let through = self.majority_end();
-        // Not "at or beyond": the epoch's first record itself must be held (CQ-01, KAFKA-12619).
+        // The comparison is strict, because a majority must have the epoch's first record itself (CQ-01,
+        // KAFKA-12619).
         if through <= self.high_watermark || !guard!(QuorumOwnEpochCommit, through > state.epoch_start) {
             return;
         }
@@ -311,7 +326,8 @@ impl Quorum {
         self.serve_parked(now, out);
     }
 
-    /// The part of leaving a leadership that is common to all ways out of it.
+    /// Performs the cleanup common to every loss of leadership: logs the resignation and fails pending voter
+    /// changes. Does nothing on other roles. The caller sets the new role.
     pub(super) fn leave_leadership(&mut self, why: &'static str, out: &mut Outbox<Effect>) {
         let Role::Leader(_) = &self.role else { return };
         if let Some(heard_at) = self.quorum_heard_at() {
@@ -327,7 +343,8 @@ impl Quorum {
         }
     }
 
-    /// Stands down and lets the one with the longest log go first.
+    /// Resigns the leadership and sends `EndEpoch` to the other voters, ranking the voter with the longest log
+    /// as the first successor.
     pub(super) fn resign(&mut self, now: Now, why: &'static str, out: &mut Outbox<Effect>) {
         let Role::Leader(state) = &self.role else { return };
         let others = self.voters().keys().filter(|key| key.id != self.me.id);

@@ -1,7 +1,8 @@
-//! What the machine knows of its replica of the log: positions, epochs and voters, but no records.
+//! The quorum machine's model of its metadata log: offsets, epochs and voter sets, but no records.
 //!
-//! Only the machine decides what is appended and cut. So this is the log as it will be once all effects so far are
-//! carried out. How much of it is on the disk is an input ([`LogState::flushed`]).
+//! Only the machine decides what is appended and truncated, so this model describes the log as it will be after
+//! the shell has carried out all effects emitted so far. The shell reports the flushed offset
+//! ([`QuorumLogState::flushed`]) as an input.
 
 use super::control::{BadControlBatch, ControlRecord, LogBatch, control_records};
 use super::exchange::Recovered;
@@ -10,36 +11,36 @@ use super::voters::{VoterHistory, VoterSet};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::replica::Epochs;
 
-/// The metadata log of one replica.
+/// The offsets, leader epochs and voter sets of one replica's metadata log.
 #[derive(Clone, Debug)]
 pub(super) struct LogState {
-    /// Where it begins, and the epoch of the record before.
+    /// The log start offset, together with the epoch of the preceding record.
     pub(super) start: SnapshotId,
-    /// The newest complete snapshot.
+    /// The id of the newest complete snapshot, if any.
     pub(super) snapshot: Option<SnapshotId>,
-    /// Exclusive.
+    /// The log end offset, which the next appended record receives.
     pub(super) end: Offset,
-    /// On the device up to here.
+    /// The exclusive end of the records that are synced to disk.
     pub(super) flushed: Offset,
     epochs: Epochs,
     pub(super) voters: VoterHistory,
-    /// Whether the log or its snapshot tells who votes.
+    /// Whether the log or its snapshot contains a voters record.
     pub(super) has_voters_record: bool,
 }
 
-/// How a fetch's position relates to the leader's log.
+/// The result of comparing a fetch's offset and last epoch with the leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// Everything before it is equal in both.
+    /// The follower's log equals the leader's log below the fetch offset.
     Matches,
-    /// The logs differ before it.
+    /// The follower's log diverges from the leader's log below the fetch offset.
     Diverges {
-        /// The largest epoch of this log that is not above the one asked for.
+        /// The largest epoch in the leader's log that does not exceed the follower's last epoch.
         epoch: LeaderEpoch,
-        /// Where that ends.
+        /// The end offset of `epoch` in the leader's log.
         end: Offset,
     },
-    /// It lies where this log cannot tell.
+    /// The leader's log starts too late to validate the fetch position, so the follower needs a snapshot.
     BeforeStart,
 }
 
@@ -50,7 +51,7 @@ impl LogState {
         Self { start, snapshot, end, flushed, epochs, voters, has_voters_record }
     }
 
-    /// The epoch of the last record, [`LeaderEpoch::NONE`] if there never was one.
+    /// Returns the epoch of the last record, or [`LeaderEpoch::NONE`] if the log has never had a record.
     pub(super) fn last_epoch(&self) -> LeaderEpoch {
         match self.epochs.latest() {
             LeaderEpoch::NONE => self.start.epoch,
@@ -58,12 +59,12 @@ impl LogState {
         }
     }
 
-    /// The newest set of voters.
+    /// Returns the latest voter set, whether or not it is committed.
     pub(super) fn latest_voters(&self) -> &VoterSet {
         self.voters.latest()
     }
 
-    /// Compares a follower's end with this log, as a leader.
+    /// Compares a follower's fetch offset and last epoch with this log, which is the leader's.
     pub(super) fn position(&self, offset: Offset, last_epoch: LeaderEpoch) -> Position {
         if offset < self.start.end || last_epoch < self.start.epoch {
             return Position::BeforeStart;
@@ -74,7 +75,7 @@ impl LogState {
         }
         let found = self.epochs.end_offset_for(last_epoch, self.end);
         if found.end < Offset::ZERO {
-            // an epoch above all of this log's: everything here is older
+            // The follower's epoch is higher than every epoch in this log.
             return Position::Diverges { epoch: self.last_epoch(), end: self.end };
         }
         if found.epoch == last_epoch && found.end >= offset {
@@ -84,13 +85,14 @@ impl LogState {
         }
     }
 
-    /// Where to cut after a leader said where our common epoch ends there.
+    /// Returns the offset to truncate to after the leader reported that `epoch` ends at `end` in its log: the
+    /// lower of that offset and the epoch's local end.
     pub(super) fn cut_for(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
         let own = self.epochs.end_offset_for(epoch, self.end);
         if own.end < Offset::ZERO { end } else { own.end.min(end) }
     }
 
-    /// The epoch of the record before `end`.
+    /// Returns the epoch of the record just before offset `end`.
     pub(super) fn epoch_before(&self, end: Offset) -> LeaderEpoch {
         match end <= self.start.end {
             true => self.start.epoch,
@@ -98,7 +100,8 @@ impl LogState {
         }
     }
 
-    /// Takes note of a batch that is about to be appended. True if it changed the voters.
+    /// Updates the state for a batch that is about to be appended. Returns `true` if the batch contains a
+    /// voters record.
     pub(super) fn append(&mut self, batch: &LogBatch) -> Result<bool, BadControlBatch> {
         let header = &batch.header;
         assert_eq!(header.base_offset, self.end, "the log has no gaps");
@@ -107,7 +110,7 @@ impl LogState {
             false => Vec::new(),
         };
         let is_in_order = self.epochs.assign(header.leader_epoch, header.base_offset);
-        assert!(is_in_order, "epochs rise along the log");
+        assert!(is_in_order, "epochs never decrease along the log");
         self.end = header.next_offset();
         let mut are_voters_changed = false;
         for (offset, record) in controls {
@@ -120,7 +123,7 @@ impl LogState {
         Ok(are_voters_changed)
     }
 
-    /// The log is cut to `end`.
+    /// Updates the state for a truncation of the log to offset `end`.
     pub(super) fn truncate(&mut self, end: Offset) {
         self.end = end;
         self.flushed = self.flushed.min(end);
@@ -128,7 +131,7 @@ impl LogState {
         self.voters.truncate(end);
     }
 
-    /// The log is gone; a snapshot takes its place.
+    /// Updates the state after the installed snapshot `id` has replaced the entire log.
     pub(super) fn reset(&mut self, id: SnapshotId, voters: Option<VoterSet>) {
         self.has_voters_record |= voters.is_some();
         let voters = voters.unwrap_or_else(|| self.voters.latest().clone());
@@ -140,7 +143,7 @@ impl LogState {
         self.voters = VoterHistory::new(voters);
     }
 
-    /// The log begins at a snapshot now.
+    /// Moves the log start to the end of snapshot `id`.
     pub(super) fn advance_start(&mut self, id: SnapshotId) {
         self.start = id;
         self.epochs.truncate_start(id.end);
@@ -148,11 +151,11 @@ impl LogState {
     }
 
     pub(super) fn assert_invariants(&self) {
-        assert!(self.start.end <= self.end, "the log ends after its beginning");
-        assert!(self.flushed <= self.end, "only what was appended is flushed");
+        assert!(self.start.end <= self.end, "the log start does not exceed the log end");
+        assert!(self.flushed <= self.end, "the flushed offset does not exceed the log end");
         assert!(
             self.start.end == Offset::ZERO || self.snapshot.is_some_and(|newest| newest >= self.start),
-            "a log begins at nought or at a snapshot"
+            "the log starts at offset 0 or at a snapshot"
         );
         self.epochs.assert_invariants();
     }

@@ -1,177 +1,180 @@
-//! The messages between replicas of the metadata log. Each goes one way, and an answer names the message that it is
-//! for.
+//! The messages between replicas of the metadata log. Every message is one-way, and a reply identifies the
+//! request that it belongs to.
 //!
-//! The connection's hello has already told the sender (node, incarnation, directory) and its cluster. A message is its
-//! enum in postcard; batches and pieces of snapshots travel beside it in the frame. Variants and fields are only added
-//! at the end, and the tests keep the bytes of each kind.
+//! The connection's hello has already identified the sender (node, incarnation, directory) and its cluster. A
+//! message is the postcard encoding of [`QuorumMessage`]. Record batches and snapshot chunks travel next to it,
+//! as the frame's payload. New variants and fields may only be added at the end, and golden tests pin the bytes
+//! of each variant.
 
 use super::voters::ReplicaKey;
 use crate::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-/// The frame-format version of what [`Message::encode`] writes.
+/// The format version that the frame declares for the output of [`QuorumMessage::encode`].
 pub const MESSAGE_VERSION: u8 = 0;
 
-/// A snapshot: the replay of everything below `end`, whose last record is of `epoch`.
+/// Identifies a metadata snapshot, which is the result of replaying all records below `end`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SnapshotId {
-    /// Exclusive.
+    /// The exclusive end of the records that the snapshot covers.
     pub end: Offset,
-    /// Of the last record below `end`.
+    /// The leader epoch of the last record below `end`.
     pub epoch: LeaderEpoch,
 }
 
 /// One message between replicas of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// A prospective or candidate asks for a vote (KIP-595, KIP-996).
+    /// A prospective requests a pre-vote, or a candidate requests a vote (KIP-595, KIP-996).
     Vote(VoteRequest),
-    /// The answer.
+    /// The reply to a vote or pre-vote request.
     VoteReply(VoteReply),
     /// A new leader announces itself to a voter.
     BeginEpoch(BeginEpoch),
-    /// A leader that stops hands over.
+    /// A resigning leader notifies a voter, so that a successor is elected without waiting for a timeout.
     EndEpoch(EndEpoch),
-    /// A follower or observer asks for what comes next; its offset acknowledges all below.
+    /// A follower or observer requests the next records. The fetch offset acknowledges all earlier records.
     Fetch(FetchRequest),
-    /// The answer; batches are in the payload.
+    /// The reply to a fetch. The frame's payload contains the record batches.
     FetchReply(FetchReply),
-    /// A follower that is behind the log's beginning asks for a piece of a snapshot (KIP-630).
+    /// A replica whose log ends before the leader's log start requests a chunk of a snapshot (KIP-630).
     SnapshotFetch(SnapshotFetch),
-    /// The answer; the piece is in the payload.
+    /// The reply to a snapshot fetch. The frame's payload contains the snapshot bytes.
     SnapshotChunk(SnapshotChunk),
 }
 
-/// See [`Message::Vote`].
+/// A request for a vote or pre-vote, sent as [`QuorumMessage::Vote`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteRequest {
-    /// The epoch asked for; of a pre-vote the one the asker is in.
+    /// The epoch of the election. For a pre-vote, this is the requester's current epoch.
     pub epoch: LeaderEpoch,
-    /// Whether nothing is promised by the answer (KIP-996).
+    /// Whether this is a pre-vote, whose reply does not bind the voter (KIP-996).
     pub is_pre_vote: bool,
-    /// Which disk is meant; the one of a replaced node must not answer for it.
+    /// The directory id of the addressed voter. A replacement disk under the same node id must not vote in that
+    /// voter's name.
     pub to: DirectoryId,
-    /// The end of the asker's log.
+    /// The log end offset of the candidate.
     pub end: Offset,
-    /// The epoch of its last record.
+    /// The epoch of the last record in the candidate's log.
     pub last_epoch: LeaderEpoch,
 }
 
-/// See [`Message::VoteReply`].
+/// A voter's reply to a [`VoteRequest`], sent as [`QuorumMessage::VoteReply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteReply {
-    /// The epoch of the one who answers.
+    /// The current epoch of the replying voter.
     pub epoch: LeaderEpoch,
-    /// The leader it knows in that epoch.
+    /// The leader of `epoch`, if the replying voter knows it.
     pub leader: Option<ReplicaKey>,
-    /// Which request is answered.
+    /// The epoch of the vote request, which lets the candidate discard stale replies.
     pub asked_epoch: LeaderEpoch,
-    /// As asked.
+    /// Whether the request was for a pre-vote.
     pub is_pre_vote: bool,
-    /// Whether the vote is given.
+    /// Whether the voter granted the vote or pre-vote.
     pub is_granted: bool,
 }
 
-/// See [`Message::BeginEpoch`].
+/// A leader's announcement of its epoch to a voter, sent as [`QuorumMessage::BeginEpoch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginEpoch {
-    /// In which the sender leads.
+    /// The epoch in which the sender is the leader.
     pub epoch: LeaderEpoch,
-    /// Which disk is meant.
+    /// The directory id of the addressed voter, according to the leader's voter set.
     pub to: DirectoryId,
 }
 
-/// See [`Message::EndEpoch`].
+/// A leader's announcement that it resigns, sent as [`QuorumMessage::EndEpoch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndEpoch {
-    /// In which the sender led.
+    /// The epoch in which the sender was the leader.
     pub epoch: LeaderEpoch,
-    /// Who should lead next, the best first.
+    /// The preferred next leaders, starting with the voter that has the longest log.
     pub successors: Vec<BrokerId>,
 }
 
-/// See [`Message::Fetch`].
+/// A replica's request for the next records of the metadata log, sent as [`QuorumMessage::Fetch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchRequest {
     /// The sender's epoch.
     pub epoch: LeaderEpoch,
-    /// Named by the answer.
+    /// The correlation id, which the reply echoes.
     pub correlation: u64,
-    /// The sender's log end; everything below is flushed.
+    /// The offset to fetch from. The sender has flushed all records below it.
     pub offset: Offset,
-    /// The epoch of its last record.
+    /// The epoch of the sender's last record before `offset`.
     pub last_epoch: LeaderEpoch,
-    /// As far as the sender knows; a newer one is worth an answer.
+    /// The sender's high watermark. If the leader's is higher, the leader replies without waiting for new
+    /// records.
     pub high_watermark: Offset,
 }
 
-/// See [`Message::FetchReply`].
+/// The reply to a [`FetchRequest`], sent as [`QuorumMessage::FetchReply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchReply {
-    /// The epoch of the one who answers.
+    /// The current epoch of the replying replica.
     pub epoch: LeaderEpoch,
-    /// The leader it knows in that epoch.
+    /// The leader of `epoch`, if the replying replica knows it.
     pub leader: Option<ReplicaKey>,
-    /// Which request is answered.
+    /// The correlation id of the fetch request.
     pub correlation: u64,
-    /// What became of it.
+    /// The result of the fetch.
     pub outcome: FetchOutcome,
 }
 
-/// What a fetch came to.
+/// The result of a fetch from the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FetchOutcome {
-    /// The batches in the payload, maybe none, follow the offset asked for.
+    /// The fetch succeeded. The payload contains zero or more batches that start at the requested offset.
     Records {
-        /// The leader's.
+        /// The leader's high watermark.
         high_watermark: Offset,
     },
-    /// The logs differ before the offset asked for.
+    /// The follower's log diverges from the leader's below the requested offset, so the follower must truncate.
     Diverging {
-        /// The largest epoch of the leader's log that is not above the one asked for.
+        /// The largest epoch in the leader's log that does not exceed the request's `last_epoch`.
         epoch: LeaderEpoch,
-        /// Where that ends in the leader's log.
+        /// The end offset of `epoch` in the leader's log.
         end: Offset,
     },
-    /// The offset asked for lies before the leader's log: fetch this first.
+    /// The requested offset precedes the leader's log start, so the replica must download a snapshot first.
     Snapshot {
-        /// The newest one.
+        /// The id of the leader's newest snapshot.
         id: SnapshotId,
     },
-    /// The one asked does not lead, or the epochs differ.
+    /// The replying replica is not the leader, or its epoch differs from the request's.
     NotLeader,
 }
 
-/// See [`Message::SnapshotFetch`].
+/// A replica's request for one chunk of a snapshot, sent as [`QuorumMessage::SnapshotFetch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotFetch {
     /// The sender's epoch.
     pub epoch: LeaderEpoch,
-    /// Named by the answer.
+    /// The correlation id, which the reply echoes.
     pub correlation: u64,
-    /// Which snapshot.
+    /// The snapshot to download.
     pub id: SnapshotId,
-    /// From which byte on.
+    /// The byte position in the snapshot file at which the requested chunk starts.
     pub position: u64,
 }
 
-/// See [`Message::SnapshotChunk`].
+/// The leader's reply to a [`SnapshotFetch`], sent as [`QuorumMessage::SnapshotChunk`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotChunk {
-    /// The epoch of the one who answers.
+    /// The current epoch of the replying leader.
     pub epoch: LeaderEpoch,
-    /// Which request is answered.
+    /// The correlation id of the snapshot fetch.
     pub correlation: u64,
-    /// Which snapshot.
+    /// The snapshot that the chunk belongs to.
     pub id: SnapshotId,
-    /// Where the piece in the payload begins.
+    /// The byte position in the snapshot file at which the payload starts.
     pub position: u64,
-    /// The whole file's size; `None` if the sender does not have it any more.
+    /// The total size of the snapshot file in bytes, or `None` if the sender no longer has the file.
     pub size: Option<u64>,
 }
 
 impl Message {
-    /// The epoch that its sender is in.
+    /// Returns the sender's epoch.
     pub(super) const fn epoch(&self) -> LeaderEpoch {
         match self {
             Self::Vote(VoteRequest { epoch, .. })
@@ -185,12 +188,12 @@ impl Message {
         }
     }
 
-    /// The bytes that travel.
+    /// Encodes the message for the wire.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("messages have nothing that postcard cannot write")
+        postcard::to_allocvec(self).expect("postcard can encode every message")
     }
 
-    /// The message of these bytes; `None` if they are none.
+    /// Decodes a message. Returns `None` if the bytes are malformed or have trailing data.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         match postcard::take_from_bytes(bytes) {
             Ok((message, [])) => Some(message),
@@ -248,7 +251,8 @@ mod tests {
         ]
     }
 
-    /// Bytes that other releases send. Lines are added here, never changed.
+    /// The hex encodings of `samples()` as released versions send them; `{7}` stands for the directory id. Add
+    /// lines, but never change existing ones.
     const GOLDEN: &[&str] = &[
         "000601{7}1404",
         "01060104{7}080001",

@@ -1,8 +1,10 @@
-//! The quorum of controllers: which of them is active, and which metadata are committed.
+//! The controller quorum, which decides which controller is active and which metadata records are committed.
 //!
-//! All controllers have a replica of the metadata log, and [`Quorum`] is the machine of one replica. The replicas
-//! elect a leader, which is the active controller. It appends records, the others copy them, and a record is committed
-//! once a majority has it on the disk. This is Raft in the form of Kafka's KRaft (KIP-595, KIP-630, KIP-853, KIP-996).
+//! Every controller has a replica of the metadata log, and [`Quorum`] is the state machine of one replica. The
+//! replicas elect a leader, which is the active controller. The leader appends records, the other replicas
+//! fetch them, and a record is committed once a majority of the voters has flushed it. This is Raft in the form
+//! of Kafka's KRaft (KIP-595, KIP-630, KIP-853, KIP-996). [`QuorumRole`] lists the states and all transitions.
+//! The main ones are:
 //!
 //! ```text
 //!  Unattached --timeout--> Prospective --majority would--> Candidate --majority did--> Leader
@@ -11,18 +13,19 @@
 //!  Observer: not among the voters; follows like a follower and never campaigns.
 //! ```
 //!
-//! Its safety rests on three rules:
+//! Safety rests on three rules:
 //!
-//! - Only records on the disk count. A follower's [`message::FetchRequest`] names the offset up to which it has
-//!   flushed its log, and the leader counts itself in the same way.
-//! - A leader commits nothing until a majority has the first record of its own epoch.
-//! - A vote leaves only when it is on the disk. While [`Effect::StoreVote`] is under way, every message waits.
+//! - Only flushed records count. A follower's [`message::FetchRequest`] carries the offset up to which the
+//!   follower has flushed its log, and the leader counts its own log in the same way.
+//! - A leader commits nothing until a majority has the first record of the leader's own epoch.
+//! - A replica persists its epoch and vote before it sends any message. While a [`QuorumEffect::StoreVote`] is
+//!   in flight, all messages are deferred.
 //!
-//! A replica that is the only voter needs no election and stores no votes: its log proves its epoch. So it shows other
-//! nodes only records that are flushed.
+//! A sole voter needs no election and does not persist votes, because its log proves its epoch. In return, it
+//! serves only flushed records to other nodes.
 //!
-//! This module knows no topics and no brokers (see [`crate::metadata`]). It reads and writes no file and keeps no
-//! records: the shell reads the log to answer a fetch.
+//! This module does not interpret metadata records (see [`crate::metadata`]). It does no file I/O and holds no
+//! records: the shell reads the log to serve a fetch.
 
 mod control;
 mod describe;
@@ -66,85 +69,104 @@ use random::Random;
 use reconfiguration::Joining;
 use std::time::Duration;
 
-/// Messages held back while a vote is being stored. More are dropped: whoever misses one asks again.
+/// The maximum number of outgoing messages that are deferred while a vote is being persisted. Further messages
+/// are dropped, and the protocol's retries recover from the loss.
 const HELD_MAX: usize = 256;
 
-/// Stands for "somebody": the vote of an epoch of which only the log tells.
+/// A placeholder for `voted_for` when the log contains a newer epoch than the vote file. That epoch already had
+/// a leader, so this replica must not vote in it.
 const SOMEBODY: ReplicaKey = ReplicaKey { id: BrokerId(-1), directory_id: crate::ids::DirectoryId::UNKNOWN };
 
-/// What this replica is. Each state has only what belongs to it.
+/// The Raft role of a metadata log replica, together with the state that only this role needs.
 ///
-/// Legal transitions: any to `Unattached`, `Follower` or `Observer` with a higher epoch; `Unattached` and `Follower` to
-/// `Prospective`, that to `Candidate` with a higher epoch, that to `Leader`; `Leader` to `Resigned` only, or with a
-/// higher epoch; `Observer` to a voter's state and back when the set of voters changes.
+/// Transitions:
+///
+/// - Any role becomes `Unattached`, `Follower` or `Observer` when the replica learns of a higher epoch.
+/// - `Unattached` and `Follower` become `Prospective` after a timeout. A sole voter skips that role.
+/// - `Prospective` becomes `Candidate`, in the next epoch, when it wins the pre-vote.
+/// - `Candidate` becomes `Leader` when it wins the election.
+/// - `Prospective`, `Candidate` and `Resigned` become `Unattached` after a timeout.
+/// - A voter without a leader becomes `Follower` when it discovers the leader of its epoch. A `Follower`
+///   becomes `Unattached` when its leader replies `NotLeader`.
+/// - Within its epoch, `Leader` can only become `Resigned`.
+/// - `Observer` becomes a voter's role, and the reverse, when the voter set changes.
 #[derive(Debug)]
 pub enum Role {
-    /// A voter that knows no leader.
+    /// A voter that knows of no leader in its epoch.
     Unattached(Unattached),
-    /// A voter that asks whether it would be elected (KIP-996).
+    /// A voter that is collecting pre-votes to find out whether it could win an election (KIP-996).
     Prospective(Poll),
-    /// A voter that asks to be elected.
+    /// A voter that has started an election in a new epoch and is collecting votes.
     Candidate(Poll),
-    /// The one who appends.
+    /// The elected leader, which is the only replica that appends new records to the metadata log.
     Leader(Box<Leader>),
-    /// A voter that copies the leader.
+    /// A voter that replicates the leader's log.
     Follower(Follower),
-    /// A replica that copies the leader and does not vote.
+    /// A replica that replicates the leader's log but does not vote.
     Observer(Observer),
-    /// It led in this epoch and lets others campaign first.
+    /// A former leader of the current epoch, which waits so that other voters can campaign first.
     Resigned {
-        /// Until when.
+        /// The time at which the resigned leader stops waiting and may campaign again.
         until: Instant,
     },
 }
 
-/// One replica of the metadata log.
+/// The Raft state machine of one replica of the metadata log.
 #[derive(Debug)]
 pub struct Quorum {
     me: ReplicaKey,
     config: QuorumConfig,
     random: Random,
     log: LogState,
-    /// In force.
+    /// The current epoch and vote, which may not be persisted yet.
     vote: VoteRecord,
-    /// On the device.
+    /// The epoch and vote that were last persisted in the vote file.
     stored: VoteRecord,
-    /// Whether the vote in force was read from the log at the start, and nobody was asked to store it yet.
+    /// Whether `vote` was derived from the log at startup and still needs a `StoreVote` effect, which the first
+    /// timeout emits.
     is_vote_from_log: bool,
     role: Role,
-    /// Exclusive; everything below is committed and known to be.
+    /// The exclusive end of the records that this replica knows to be committed.
     high_watermark: Offset,
-    /// The number of its last fetch. No other life of the node has used it.
+    /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
+    /// earlier incarnation of the node do not match.
     correlation: u64,
-    /// What is to be said once the vote is stored.
+    /// The outgoing messages that wait until the current vote is persisted.
     held: Vec<Effect>,
-    /// A peer whose process seems dead.
+    /// The most recent leader whose process appears dead, because its link went down or it sent `EndEpoch`. A
+    /// message from that peer or a new link to it clears the field.
     dead: Option<BrokerId>,
-    /// The last leader, if it fell silent without a word, until another is followed.
+    /// The previous leader, if this replica abandoned it after a fetch timeout without any sign that its
+    /// process died. Cleared when this replica follows a leader again.
     lost: Option<BrokerId>,
-    /// When this replica last had everything that was committed, as far as others could tell it.
+    /// The last time at which this replica was known to have all committed records.
     current_at: Instant,
-    /// Whether its log alone proves its leadership: it was the sole voter when it started, by a record on its device.
+    /// Whether this replica was the sole voter at startup, according to a voter set that is already on disk.
+    /// Its log then proves its leadership, so it need not write the vote file.
     skips_vote_file: bool,
-    /// The change of voters that operators wait for, and where its record stands.
+    /// The uncommitted voter change that operators are waiting for: the tokens of their requests, and the
+    /// offset of the voters record.
     change: Option<(Vec<Token>, Offset)>,
-    /// A voter to be, which has to catch up first.
+    /// The replica that the leader will add to the voters once it has caught up.
     joining: Option<Joining>,
-    /// Voters that listen elsewhere now, for a leader to write down.
+    /// The voters whose endpoints have changed. The leader appends a voters record for each as soon as no other
+    /// change is in progress.
     moved: SortedMap<BrokerId, Voter>,
-    /// Peers that are there, while no voter is known: some of them know who leads.
+    /// The peers that connected while this replica knew no voters. The replica probes these peers to find the
+    /// leader.
     met: SortedSet<BrokerId>,
-    /// Whether its node has had another replica of the log, which was damaged.
+    /// Whether this replica replaces a damaged copy of the metadata log on the same node.
     is_replacement: bool,
 }
 
 impl Quorum {
-    /// A replica that found this on its device. It does nothing before its first [`Machine::handle_timeout`], which is
-    /// due at once; a sole voter leads right after that.
+    /// Creates a replica from the state that was recovered from disk. The replica does nothing before its first
+    /// [`Machine::handle_timeout`] call. For a sole voter that call is due immediately, and makes it the
+    /// leader.
     pub fn new(me: ReplicaKey, config: QuorumConfig, seed: u64, recovered: Recovered, now: Now) -> Self {
         let found = recovered.vote.unwrap_or_default();
         let log = LogState::new(recovered);
-        // An epoch that wrote to the log had its leader: there is no vote left to give in it.
+        // An epoch that wrote to the log already had a leader, so this replica must not vote in it.
         let vote = match log.last_epoch() > found.epoch {
             true => VoteRecord { epoch: log.last_epoch(), voted_for: Some(SOMEBODY) },
             false => found,
@@ -177,7 +199,7 @@ impl Quorum {
         let delay = if quorum.is_sole_voter() { Duration::ZERO } else { quorum.startup_delay() };
         let has_led = vote.voted_for == Some(me) && !quorum.skips_vote_file;
         quorum.role = match has_led {
-            // No leadership is resumed (CQ-02): others campaign first.
+            // A restarted replica never resumes its leadership (CQ-02). It lets other voters campaign first.
             true => planted!(
                 QuorumNoResume,
                 Role::Leader(Box::new(Leader::new(quorum.log.end, Vec::new(), now.mono))),
@@ -188,30 +210,31 @@ impl Quorum {
         quorum
     }
 
-    /// This replica takes the place of a damaged one, and so belongs to a cluster that exists. It helps to found no other:
-    /// empty metadata would make its broker delete all logs.
+    /// Marks this replica as the replacement of a damaged one, which means that its cluster already exists. The
+    /// replica then does not vote to bootstrap a new cluster, because empty metadata would make its broker
+    /// delete all logs.
     #[must_use]
     pub const fn replacing_damaged(mut self) -> Self {
         self.is_replacement = true;
         self
     }
 
-    /// This replica.
+    /// Returns the node id and directory id of this replica.
     pub const fn me(&self) -> ReplicaKey {
         self.me
     }
 
-    /// The epoch it is in.
+    /// Returns the current leader epoch of this replica.
     pub const fn epoch(&self) -> LeaderEpoch {
         self.vote.epoch
     }
 
-    /// What it has promised, stored or not.
+    /// Returns the current epoch and vote, which may not be persisted yet.
     pub const fn vote(&self) -> VoteRecord {
         self.vote
     }
 
-    /// What it has promised on its device.
+    /// Returns the epoch and vote that were last persisted.
     pub const fn stored_vote(&self) -> VoteRecord {
         self.stored
     }
@@ -220,7 +243,7 @@ impl Quorum {
         &self.role
     }
 
-    /// The leader of its epoch, as far as it knows.
+    /// Returns the leader of the current epoch, if this replica knows it.
     pub fn leader(&self) -> Option<ReplicaKey> {
         match &self.role {
             Role::Leader(_) => Some(self.me),
@@ -230,14 +253,15 @@ impl Quorum {
         }
     }
 
-    /// Whose silence made this replica a leader; `None` if it does not lead, was handed the leadership, or followed one
-    /// whose process seemed dead.
+    /// Returns the previous leader whose fetch timeout led to this replica's election. Returns `None` if this
+    /// replica is not the leader, if the previous leader handed over, or if its process appeared dead.
     pub fn silent_predecessor(&self) -> Option<BrokerId> {
         self.lost.filter(|_| matches!(self.role, Role::Leader(_)))
     }
 
-    /// For how long this replica cannot know of new metadata: no leader has answered it, or no majority follows it. Counts from
-    /// the start of the process if none ever has. A second or less is nothing unusual.
+    /// Returns how long this replica may have been missing new metadata. On a leader, this is the time since a
+    /// majority last fetched. On other replicas, it is the time since the replica was last known to be caught
+    /// up, or since the process started. Up to a second is normal.
     pub fn silence(&self, now: Instant) -> Duration {
         let current_at = match &self.role {
             Role::Leader(_) => self.quorum_heard_at().unwrap_or(now),
@@ -246,53 +270,56 @@ impl Quorum {
         now.since(current_at.min(now))
     }
 
-    /// Whether it leads and has everything before its epoch committed: only then does the controller plan (CQ-11).
+    /// Returns whether this replica is the leader and has committed the first record of its epoch, and thus all
+    /// earlier records. The controller plans only while this holds (CQ-11).
     pub fn is_active(&self) -> bool {
         matches!(&self.role, Role::Leader(state) if self.high_watermark > state.epoch_start)
     }
 
-    /// Exclusive; everything below is committed.
+    /// Returns the exclusive end of the committed records.
     pub const fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// The log end, once the effects emitted so far are carried out.
+    /// Returns the log end offset as it will be after the shell has carried out all effects emitted so far.
     pub const fn log_end(&self) -> Offset {
         self.log.end
     }
 
-    /// Where the log begins.
+    /// Returns the log start offset, together with the epoch of the preceding record.
     pub const fn log_start(&self) -> SnapshotId {
         self.log.start
     }
 
-    /// The newest complete snapshot.
+    /// Returns the id of the newest complete snapshot, if any.
     pub const fn snapshot(&self) -> Option<SnapshotId> {
         self.log.snapshot
     }
 
-    /// Who votes, committed or not.
+    /// Returns the latest voter set, whether or not it is committed.
     pub fn voters(&self) -> &VoterSet {
         self.log.latest_voters()
     }
 
-    /// Who votes right before `end`: for a snapshot there.
+    /// Returns the voter set in effect just before offset `end`, for a snapshot that ends there.
     pub fn voters_at(&self, end: Offset) -> &VoterSet {
         self.log.voters.at(end)
     }
 
-    /// The epoch of the record before `end`: for a snapshot there.
+    /// Returns the epoch of the record just before offset `end`, for a snapshot that ends there.
     pub fn epoch_before(&self, end: Offset) -> LeaderEpoch {
         self.log.epoch_before(end)
     }
 
-    /// Whether it votes.
+    /// Returns whether this replica is in the latest voter set and has not been superseded by a quorum
+    /// recovery.
     pub fn is_voter(&self) -> bool {
         self.voters().contains(self.me) && !self.is_superseded()
     }
 
-    /// Whether it takes part in elections. A replica whose removal is not known to be committed does, without a vote of
-    /// its own: it may be the only one whose log the others need (Raft's thesis, 4.2.2).
+    /// Returns whether this replica may stand for election. A removed voter still may, without counting its own
+    /// vote, until it knows that the removal is committed: it may be the only replica with the log that the
+    /// others need (Raft dissertation, section 4.2.2).
     fn may_lead(&self) -> bool {
         let is_leaving = |at: Offset| at >= self.high_watermark && self.log.voters.at(at).contains(self.me);
         let is_listed =
@@ -300,12 +327,13 @@ impl Quorum {
         is_listed && !self.is_superseded()
     }
 
-    /// Whether it alone is the quorum.
+    /// Returns whether this replica is the only voter and has not been superseded by a quorum recovery.
     pub fn is_sole_voter(&self) -> bool {
         self.voters().is_sole(self.me) && !self.is_superseded()
     }
 
-    /// Short, as the pre-vote protects whoever runs already.
+    /// Returns a random delay before the first campaign after startup. The delay can be short, because the
+    /// pre-vote protects an existing leader from disruption.
     fn startup_delay(&mut self) -> Duration {
         self.random.up_to(self.config.election_timeout / 4)
     }
@@ -315,7 +343,8 @@ impl Quorum {
         self.correlation
     }
 
-    /// Says something, once what was promised is on the device.
+    /// Emits a send effect if the current vote is persisted. Otherwise defers the effect until it is, or drops
+    /// it if too many are deferred.
     fn say(&mut self, effect: Effect, out: &mut Outbox<Effect>) {
         let is_stored = self.is_vote_stored();
         if guard!(QuorumVoteStored, is_stored) {
@@ -333,12 +362,12 @@ impl Quorum {
         self.stored == self.vote || (self.skips_vote_file && self.is_sole_voter())
     }
 
-    /// Puts a vote or epoch in force and has it stored.
+    /// Makes `vote` the current epoch and vote, and requests that the shell persist it.
     fn promise(&mut self, vote: VoteRecord, out: &mut Outbox<Effect>) {
-        assert!(vote.epoch >= self.vote.epoch, "epochs never go back");
+        assert!(vote.epoch >= self.vote.epoch, "the epoch never decreases");
         if vote != self.vote {
             self.vote = vote;
-            // What was about to be said belongs to what was in force before.
+            // The deferred messages belong to the previous epoch or vote.
             self.held.clear();
             self.store_vote(out);
         }
@@ -375,7 +404,7 @@ impl Quorum {
     }
 
     fn commit(&mut self, through: Offset, out: &mut Outbox<Effect>) {
-        assert!(through <= self.log.end, "what is committed is in the log");
+        assert!(through <= self.log.end, "committed records are in the log");
         if through > self.high_watermark {
             self.high_watermark = through;
             out.push(Effect::Committed { through });
@@ -460,7 +489,8 @@ impl Machine for Quorum {
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        // Every message waits for the vote, and a replica that finds the leader of this same epoch promises nothing new.
+        // Persist a vote derived from the log now. All messages wait for that, and finding the leader of the
+        // same epoch would not trigger a write.
         if std::mem::take(&mut self.is_vote_from_log) {
             self.store_vote(out);
         }
@@ -493,15 +523,15 @@ impl Machine for Quorum {
 
     fn assert_invariants(&self) {
         self.log.assert_invariants();
-        assert!(self.high_watermark <= self.log.end, "what is committed is in the log");
-        assert!(self.log.start.end <= self.high_watermark, "the log begins at committed records");
-        assert!(self.log.last_epoch() <= self.vote.epoch, "no record is of an epoch to come");
+        assert!(self.high_watermark <= self.log.end, "committed records are in the log");
+        assert!(self.log.start.end <= self.high_watermark, "the log start does not exceed the high watermark");
+        assert!(self.log.last_epoch() <= self.vote.epoch, "no record has a future epoch");
         let is_leading = matches!(&self.role, Role::Leader(_));
         assert!(is_leading || self.joining.is_none(), "only a leader waits for a new voter");
         match &self.role {
             Role::Leader(state) => {
-                assert!(state.epoch_start <= self.log.end, "an epoch begins within the log");
-                assert_eq!(self.log.last_epoch(), self.vote.epoch, "a leader's last record is its own");
+                assert!(state.epoch_start <= self.log.end, "the leader's epoch starts within the log");
+                assert_eq!(self.log.last_epoch(), self.vote.epoch, "a leader's last record has the leader's epoch");
             }
             Role::Candidate(_) => {
                 assert_eq!(self.vote.voted_for, Some(self.me), "a candidate votes for itself");
@@ -510,6 +540,6 @@ impl Machine for Quorum {
             Role::Observer(_) => assert!(!self.is_voter(), "an observer does not vote"),
             Role::Unattached(_) | Role::Prospective(_) | Role::Resigned { .. } => {}
         }
-        assert!(self.held.len() <= HELD_MAX, "what is held back is bounded");
+        assert!(self.held.len() <= HELD_MAX, "the number of deferred messages is bounded");
     }
 }

@@ -1,9 +1,9 @@
-//! Jitter from a seed.
+//! Deterministic, seeded randomness for the quorum's timeouts and its choice of peers to probe.
 
 use crate::random::SplitMix64;
 use std::time::Duration;
 
-/// A stream of numbers that follows from its seed.
+/// A pseudo-random generator whose output is determined by its seed.
 #[derive(Clone, Debug)]
 pub(super) struct Random(SplitMix64);
 
@@ -12,13 +12,13 @@ impl Random {
         Self(SplitMix64::new(seed))
     }
 
-    /// A time below `max`, or nothing if that is nothing.
+    /// Returns a random duration below `max`, or zero if `max` is zero.
     pub(super) fn up_to(&mut self, max: Duration) -> Duration {
         let max = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(if max == 0 { 0 } else { self.0.next_u64() % max })
     }
 
-    /// An index below `len`, which is not nought.
+    /// Returns a random index below `len`, which must not be zero.
     pub(super) fn below(&mut self, len: usize) -> usize {
         (self.0.next_u64() % len as u64) as usize
     }

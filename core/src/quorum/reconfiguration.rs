@@ -1,8 +1,8 @@
-//! Changes of the voters, one voter at a time (KIP-853).
+//! Changes to the voter set, one voter at a time (KIP-853).
 //!
-//! A change begins only after the leader has committed a record of its own epoch, and only when no other change is
-//! uncommitted. Otherwise two majorities without a common voter could exist. A new voter first catches up: a majority
-//! that needs it could commit nothing before.
+//! A change starts only after the leader has committed a record of its own epoch, and only while no other
+//! change is uncommitted. Otherwise two disjoint majorities could exist. A new voter must catch up before it is
+//! added, because a majority that depends on it could not commit anything until then.
 
 use super::control::{ControlRecord, LogBatch, control_batch};
 use super::exchange::{Effect, VoterChangeError};
@@ -14,17 +14,18 @@ use crate::machine::Outbox;
 use crate::time::{Instant, Now};
 use std::time::Duration;
 
-/// So many may wait for the same new voter: whoever hears nothing asks again.
+/// The maximum number of requests that may wait for the same new voter. Duplicates arise because a requester
+/// retries when it receives no reply.
 const WAITING_MAX: usize = 16;
 
-/// A voter to be.
+/// A replica that the leader will add to the voter set once it has caught up.
 #[derive(Debug)]
 pub(super) struct Joining {
     id: BrokerId,
     voter: Voter,
-    /// Who waits for it.
+    /// The tokens of the `AddVoter` requests that wait for this replica.
     pub(super) tokens: Vec<Token>,
-    /// When it is given up.
+    /// The time at which the waiting requests fail with `NotCaughtUp`.
     until: Instant,
 }
 
@@ -82,7 +83,8 @@ impl Quorum {
         }
     }
 
-    /// The same voter at another address: no majority changes. It is written down once no other change is under way.
+    /// Queues a change of a voter's endpoints, which does not affect majorities. The leader appends it once no
+    /// other voter change is in progress.
     pub(super) fn update_voter(&mut self, now: Now, id: BrokerId, voter: Voter, out: &mut Outbox<Effect>) {
         if matches!(self.role, Role::Leader(_)) && self.voters().get(id).is_some() {
             self.moved.insert(id, voter);
@@ -90,10 +92,11 @@ impl Quorum {
         }
     }
 
-    /// Writes down where the next voter is that has moved.
+    /// Appends a voters record for the next queued endpoint update, if a voter change is allowed now. Discards
+    /// updates that change nothing or name no current voter.
     fn let_move(&mut self, now: Now, out: &mut Outbox<Effect>) {
         while !self.moved.is_empty() && self.check_change().is_ok() {
-            let (id, voter) = self.moved.pop_first().expect("it is not empty");
+            let (id, voter) = self.moved.pop_first().expect("an update is queued");
             let key = ReplicaKey { id, directory_id: voter.directory_id };
             let is_other = self.voters().get(id).is_some_and(|known| *known != voter);
             if is_other && self.voters().contains(key) {
@@ -103,7 +106,8 @@ impl Quorum {
         }
     }
 
-    /// Whether voters may change now.
+    /// Checks that the voter set may change now: this replica is the active leader, and no earlier change is
+    /// uncommitted.
     fn check_change(&self) -> Result<(), VoterChangeError> {
         if !matches!(self.role, Role::Leader(_)) {
             return Err(VoterChangeError::NotLeader);
@@ -118,20 +122,22 @@ impl Quorum {
         Ok(())
     }
 
-    /// Whether an operator's change may begin: one at a time, those that wait for a new voter too.
+    /// Checks that an operator's add or remove request may start: the voter set may change, and no new voter is
+    /// still catching up.
     fn check_no_other(&self) -> Result<(), VoterChangeError> {
         self.check_change()?;
         if self.joining.is_some() { Err(VoterChangeError::Busy) } else { Ok(()) }
     }
 
-    /// Whether a majority that needs this replica would not wait for it.
+    /// Returns whether the replica reached the leader's log end within the last fetch timeout, so that adding
+    /// it as a voter would not stall commits.
     fn is_caught_up(&self, now: Now, key: ReplicaKey) -> bool {
         let Role::Leader(state) = &self.role else { return false };
         let known = state.replicas.get(&key).and_then(|known| known.caught_up_at);
         known.is_some_and(|at| at + self.config.fetch_timeout > now.mono)
     }
 
-    /// Adds the voter that was waited for, if it has caught up.
+    /// Adds the joining replica to the voter set if it has caught up and a voter change is allowed now.
     pub(super) fn let_join(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let is_ready = self.joining.as_ref().is_some_and(|joining| self.is_caught_up(now, joining.key()));
         if !is_ready || self.check_change().is_err() {
@@ -146,7 +152,7 @@ impl Quorum {
         self.joining.as_ref().map(|joining| joining.until)
     }
 
-    /// Waits no longer for a voter whose time is up.
+    /// Fails the pending `AddVoter` requests with `NotCaughtUp` if the joining replica's deadline has passed.
     pub(super) fn give_joining_up(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if let Some(joining) = self.joining.take_if(|joining| joining.until <= now.mono) {
             answer(joining.tokens, Err(VoterChangeError::NotCaughtUp), out);
@@ -161,7 +167,8 @@ impl Quorum {
         self.advance_high_watermark(now, out);
     }
 
-    /// Answers the operator once the change is committed. A leader that removed itself goes then.
+    /// Replies to the requesters of a voter change once it is committed. A leader that removed itself resigns
+    /// at that point.
     pub(super) fn finish_voter_change(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let high_watermark = self.high_watermark;
         if let Some((tokens, _)) = self.change.take_if(|(_, offset)| *offset < high_watermark) {

@@ -1,4 +1,4 @@
-//! What a replica of the metadata log learns from its batches when its node starts.
+//! Rebuilds a replica's leader epochs and voter history from the batches of the metadata log at node startup.
 
 use super::control::{ControlRecord, control_records};
 use super::exchange::{Recovered, VoteRecord};
@@ -9,16 +9,16 @@ use crate::ids::Offset;
 use crate::replica::Epochs;
 use bytes::Bytes;
 
-/// A log that contradicts itself.
+/// An inconsistency that the startup scan found in the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanError {
-    /// The epochs go back at this offset.
+    /// The leader epoch decreases at this offset.
     Epochs(Offset),
-    /// The control batch at this offset cannot be read.
+    /// The control batch at this offset cannot be decoded.
     Control(Offset),
 }
 
-/// A reading of the log, from its beginning on.
+/// A scan of the metadata log from its start, which collects the leader epochs and voter sets.
 #[derive(Debug)]
 pub struct Scan {
     epochs: Epochs,
@@ -27,15 +27,16 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Nothing was read yet. `recorded` are the voters of the snapshot that the log begins with, and `bootstrap` those that the
-    /// node was told of.
+    /// Starts a scan. `snapshot_voters` is the voter set of the snapshot at which the log starts, if any.
+    /// Otherwise the scan starts from `bootstrap`, the node's configured voters.
     pub fn new(recorded: Option<VoterSet>, bootstrap: VoterSet) -> Self {
         let has_voters_record = recorded.is_some();
         let voters = VoterHistory::new(recorded.unwrap_or(bootstrap));
         Self { epochs: Epochs::new(), voters, has_voters_record }
     }
 
-    /// Takes the next batch. [`Scan::control`] is to see the whole of it if this says so.
+    /// Processes the header of the next batch. Returns `true` for a control batch, which the caller must then
+    /// pass in full to [`QuorumLogScan::observe_control_batch`].
     pub fn observe(&mut self, header: &BatchHeader) -> Result<bool, ScanError> {
         match self.epochs.assign(header.leader_epoch, header.base_offset) {
             true => Ok(header.attributes.is_control()),
@@ -43,7 +44,7 @@ impl Scan {
         }
     }
 
-    /// Takes the quorum's own records.
+    /// Processes a control batch and records the voter sets that it contains.
     pub fn control(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<(), ScanError> {
         let records = control_records(batch).map_err(|_| ScanError::Control(header.base_offset))?;
         for (offset, record) in records {
@@ -55,7 +56,7 @@ impl Scan {
         Ok(())
     }
 
-    /// The log was read to its end.
+    /// Finishes the scan after the last batch, and returns the state from which to create the quorum machine.
     pub fn finish(
         self,
         vote: Option<VoteRecord>,

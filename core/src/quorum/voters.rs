@@ -1,4 +1,5 @@
-//! Voters: replicas named by node id and directory, and how the set of them changed along the log (KIP-853).
+//! Voter identities (node id and directory id), voter sets, and the history of voter sets in the metadata log
+//! (KIP-853).
 
 use crate::guard;
 use crate::ids::{BrokerId, DirectoryId, Offset};
@@ -8,12 +9,14 @@ use crate::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A replica of the metadata log. A new disk under an old id is another replica (CQ-09).
+/// Identifies a replica of the metadata log. A new disk under an existing node id is a different replica
+/// (CQ-09).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaKey {
-    /// The node.
+    /// The id of the node that hosts the replica.
     pub id: BrokerId,
-    /// Its disk; [`DirectoryId::UNKNOWN`] in a set that was configured by ids alone.
+    /// The id of the replica's data directory, or [`DirectoryId::UNKNOWN`] in a voter set that was configured
+    /// with node ids only.
     pub directory_id: DirectoryId,
 }
 
@@ -23,43 +26,44 @@ impl fmt::Display for ReplicaKey {
     }
 }
 
-/// One voter of a set.
+/// The directory id and endpoints of one member of a [`VoterSet`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voter {
-    /// Its disk.
+    /// The id of the data directory that holds the voter's metadata log.
     pub directory_id: DirectoryId,
-    /// How the others reach it.
+    /// The endpoints at which other nodes reach the voter.
     pub endpoints: Vec<Endpoint>,
 }
 
-/// Whose votes and acknowledgements count.
+/// The replicas whose votes and acknowledgements count towards a majority of the quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterSet {
     voters: SortedMap<BrokerId, Voter>,
 }
 
 impl VoterSet {
-    /// The set of these voters.
+    /// Creates a set from pairs of node id and voter.
     pub fn new(voters: impl IntoIterator<Item = (BrokerId, Voter)>) -> Self {
         Self { voters: voters.into_iter().collect() }
     }
 
-    /// How many there are.
+    /// Returns the number of voters.
     pub fn len(&self) -> usize {
         self.voters.len()
     }
 
-    /// Whether there are none: a node that has heard of no quorum yet.
+    /// Returns whether the set is empty, as it is on a node that has not learned of any quorum yet.
     pub fn is_empty(&self) -> bool {
         self.voters.is_empty()
     }
 
-    /// How many are a majority.
+    /// Returns the number of voters that form a majority.
     pub fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
-    /// Whether this replica is one of them: the id alone is not enough (CQ-09).
+    /// Returns whether `replica` is a voter. The directory id must match as well as the node id (CQ-09), unless
+    /// either directory id is unknown.
     pub fn contains(&self, replica: ReplicaKey) -> bool {
         self.voters.get(&replica.id).is_some_and(|voter| {
             let is_same = voter.directory_id == DirectoryId::UNKNOWN
@@ -69,32 +73,32 @@ impl VoterSet {
         })
     }
 
-    /// Whether this replica is the only one.
+    /// Returns whether `replica` is the only voter.
     pub fn is_sole(&self, replica: ReplicaKey) -> bool {
         self.voters.len() == 1 && self.contains(replica)
     }
 
-    /// Whether every voter's disk is known.
+    /// Returns whether the directory id of every voter is known.
     pub fn is_pinned(&self) -> bool {
         self.voters.values().all(|voter| voter.directory_id != DirectoryId::UNKNOWN)
     }
 
-    /// The voter of an id.
+    /// Returns the voter with the given node id.
     pub fn get(&self, id: BrokerId) -> Option<&Voter> {
         self.voters.get(&id)
     }
 
-    /// All voters in the order of their ids.
+    /// Iterates over the voters in order of node id.
     pub fn iter(&self) -> impl Iterator<Item = (BrokerId, &Voter)> {
         self.voters.iter().map(|(id, voter)| (*id, voter))
     }
 
-    /// Their keys in the order of their ids.
+    /// Iterates over the voters' replica keys in order of node id.
     pub fn keys(&self) -> impl Iterator<Item = ReplicaKey> + '_ {
         self.iter().map(|(id, voter)| ReplicaKey { id, directory_id: voter.directory_id })
     }
 
-    /// The set with one more voter, or with one that has changed.
+    /// Returns a copy of the set in which the voter `id` is added or replaced.
     #[must_use]
     pub fn with(&self, id: BrokerId, voter: Voter) -> Self {
         let mut set = self.clone();
@@ -102,7 +106,7 @@ impl VoterSet {
         set
     }
 
-    /// The set without a voter.
+    /// Returns a copy of the set without the voter `id`.
     #[must_use]
     pub(crate) fn without(&self, id: BrokerId) -> Self {
         let mut set = self.clone();
@@ -118,50 +122,52 @@ impl fmt::Display for VoterSet {
     }
 }
 
-/// The sets of voters that the log holds, each in force from where it stands on, committed or not.
+/// The sequence of voter sets in the metadata log. Each set takes effect at the offset of its record, whether
+/// or not that record is committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterHistory {
-    /// In force at the log's beginning: of the snapshot there, or as configured.
+    /// The voter set in effect at the log start: the snapshot's set, or else the configured one.
     base: VoterSet,
-    /// By the offset of the record.
+    /// The voter sets recorded in the log, each with the offset of its record, in ascending order.
     changes: Vec<(Offset, VoterSet)>,
 }
 
 impl VoterHistory {
-    /// A log without a record of voters.
+    /// Creates the history of a log that starts with the voter set `base` and contains no voters record.
     pub const fn new(base: VoterSet) -> Self {
         Self { base, changes: Vec::new() }
     }
 
-    /// The newest set.
+    /// Returns the latest voter set.
     pub fn latest(&self) -> &VoterSet {
         self.changes.last().map_or(&self.base, |(_, set)| set)
     }
 
-    /// The set in force right before `end`.
+    /// Returns the voter set in effect just before offset `end`.
     pub fn at(&self, end: Offset) -> &VoterSet {
         self.changes.iter().rev().find(|(offset, _)| *offset < end).map_or(&self.base, |(_, set)| set)
     }
 
-    /// Where the newest set stands, unless it was there before the log began.
+    /// Returns the offset of the latest voters record, or `None` if the log contains none.
     pub fn changed_at(&self) -> Option<Offset> {
         self.changes.last().map(|(offset, _)| *offset)
     }
 
-    /// A record of voters was appended at `offset`.
+    /// Records that a voters record with `set` was appended at `offset`.
     pub fn push(&mut self, offset: Offset, set: VoterSet) {
-        assert!(self.changed_at().is_none_or(|last| last < offset), "voters change along the log");
+        assert!(self.changed_at().is_none_or(|last| last < offset), "voters records have increasing offsets");
         self.changes.push((offset, set));
     }
 
-    /// The log was cut to `end`: what it still holds decides, not the change before (CQ-05).
+    /// Discards all voter sets at or after offset `end` when the log is truncated. The remaining log determines
+    /// the current set, because one truncation can undo several changes (CQ-05).
     pub fn truncate(&mut self, end: Offset) {
         let kept = self.changes.iter().take_while(|(offset, _)| *offset < end).count();
         let kept = planted!(QuorumVoterRollback, kept.max(self.changes.len().saturating_sub(1)), kept);
         self.changes.truncate(kept);
     }
 
-    /// The log begins at `start` now.
+    /// Moves the log start to `start`. The last voter set recorded before that offset becomes the base set.
     pub fn advance(&mut self, start: Offset) {
         let passed = self.changes.iter().take_while(|(offset, _)| *offset < start).count();
         if let Some((_, set)) = self.changes.drain(..passed).next_back() {
@@ -196,7 +202,7 @@ mod tests {
         history.push(Offset(7), set(&[2, 3]));
         assert_eq!(history.at(Offset(6)), &set(&[1, 2, 3]));
         history.truncate(Offset(5));
-        assert_eq!(history.latest(), &set(&[1, 2]), "two changes went at once");
+        assert_eq!(history.latest(), &set(&[1, 2]), "one truncation removed two changes");
         history.truncate(Offset(3));
         assert_eq!(history.latest(), &set(&[1]));
     }

@@ -1,8 +1,9 @@
-//! Client quotas (KIP-13, KIP-55, KIP-124, KIP-599, KIP-612): who may do how much, and how long to wait after more.
+//! Client quotas (KIP-13, KIP-55, KIP-124, KIP-599, KIP-612): rate limits for users, client ids and IP
+//! addresses, and the throttle times that enforce them.
 //!
-//! [`QuotaTable`] says which limit holds for whom, [`Quotas`] measures and answers throttle times. Muting the
-//! connection for that time is the shell's part; so is measuring sizes and handler times.
-//! [`ReplicationQuota`] is no client's: it holds back replicas that catch up (KIP-73).
+//! [`QuotaTable`] resolves the limit that applies to a client. [`QuotaTracker`] measures usage and computes
+//! throttle times. The shell measures sizes and handler times, and mutes the connection for the throttle time.
+//! [`ReplicationQuota`] is not a client quota: it throttles replicas that are catching up (KIP-73).
 
 mod rate;
 mod replication;
@@ -14,23 +15,23 @@ pub use replication::ReplicationQuota;
 pub use table::{Limit, QuotaTable, Sharer};
 pub use tracker::{Client, Quotas};
 
-/// What is limited.
+/// The resource that a client quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum QuotaKind {
-    /// `producer_byte_rate`: bytes per second.
+    /// `producer_byte_rate`: produced bytes per second.
     Produce,
-    /// `consumer_byte_rate`: bytes per second.
+    /// `consumer_byte_rate`: fetched bytes per second.
     Fetch,
-    /// `request_percentage`: handler time, in percent of one thread.
+    /// `request_percentage`: request handler time, in percent of one thread.
     Request,
-    /// `controller_mutation_rate`: partitions made or deleted per second.
+    /// `controller_mutation_rate`: partitions created or deleted per second.
     ControllerMutation,
-    /// `connection_creation_rate`: new connections per second of an address.
+    /// `connection_creation_rate`: new connections per second from one IP address.
     ConnectionCreation,
 }
 
 impl QuotaKind {
-    /// The kind of a quota's key.
+    /// Parses a quota key such as `producer_byte_rate`. Returns `None` for an unknown key.
     pub(crate) fn from_key(key: &str) -> Option<Self> {
         Some(match key {
             "producer_byte_rate" => Self::Produce,
@@ -42,7 +43,7 @@ impl QuotaKind {
         })
     }
 
-    /// The key in requests and records.
+    /// Returns the key that names this quota in Kafka requests and in metadata records.
     pub const fn key(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",

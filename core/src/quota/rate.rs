@@ -1,4 +1,4 @@
-//! Rates over sliding windows, and token buckets, as Kafka computes them.
+//! Sliding-window rates and token buckets, computed as in Kafka.
 
 use crate::config::QuotaWindow;
 use crate::time::Instant;
@@ -15,36 +15,38 @@ impl QuotaWindow {
     }
 }
 
-/// The least time that a rate is over.
+/// The minimum time span over which a rate is averaged while few samples exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
-    /// All windows but one, so that a burst at the start is no high rate: Kafka's `Rate`, for clients.
+    /// Average over at least all windows but one, so that an initial burst does not appear as a high rate. This
+    /// is Kafka's `Rate`, used for client quotas.
     Lenient,
-    /// One window: Kafka's `SimpleRate`, for replication.
+    /// Average over at least one window. This is Kafka's `SimpleRate`, used for replication quotas.
     Strict,
 }
 
-/// Something per second over the last windows; Kafka's `Rate` and `SimpleRate` of `SampledStat`s.
+/// Measures an amount per second over the most recent sample windows, like Kafka's `Rate` and `SimpleRate` over
+/// a `SampledStat`.
 #[derive(Clone, Debug)]
 pub struct Rate {
     window: QuotaWindow,
     start: Start,
-    /// Windows with something in them, oldest first, with their beginnings.
+    /// The start time and sum of each window in which an amount was recorded, oldest first.
     samples: VecDeque<(Instant, f64)>,
 }
 
 impl Rate {
-    /// A rate of nothing yet.
+    /// Creates an empty rate that averages over at least all windows but one, as client quotas require.
     pub const fn new(window: QuotaWindow) -> Self {
         Self { window, start: Start::Lenient, samples: VecDeque::new() }
     }
 
-    /// A rate of nothing yet, which begins to count with the first window.
+    /// Creates an empty rate that averages over at least one window, as replication quotas require.
     pub(crate) const fn strict(window: QuotaWindow) -> Self {
         Self { window, start: Start::Strict, samples: VecDeque::new() }
     }
 
-    /// Adds `amount`, which may be negative to take something back.
+    /// Adds `amount` to the current window. A negative amount cancels an earlier recording.
     pub fn record(&mut self, now: Instant, amount: f64) {
         self.forget(now);
         match self.samples.back_mut() {
@@ -53,14 +55,15 @@ impl Rate {
         }
     }
 
-    /// The amount per second.
+    /// Returns the measured rate, in units per second.
     pub(crate) fn per_second(&mut self, now: Instant) -> f64 {
         self.forget(now);
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum();
         sum / self.elapsed(now).as_secs_f64()
     }
 
-    /// How long to do nothing so that the rate comes down to `limit`; zero if it is not above.
+    /// Returns how long the client must pause for the rate to fall to `limit`, or zero if the rate does not
+    /// exceed the limit.
     pub fn throttle(&mut self, now: Instant, limit: f64) -> Duration {
         let rate = self.per_second(now);
         if rate <= limit {
@@ -69,7 +72,8 @@ impl Rate {
         seconds((rate - limit) / limit * self.elapsed(now).as_secs_f64())
     }
 
-    /// How long to do nothing so that the rate, with `more` on top, comes down to `limit`; zero if it is not above.
+    /// Returns how long the caller must pause for the rate to fall to `limit` if `additional` were recorded
+    /// too, or zero if the rate would not exceed the limit.
     pub(crate) fn throttle_after(&mut self, now: Instant, limit: f64, more: f64) -> Duration {
         self.forget(now);
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum::<f64>() + more;
@@ -77,13 +81,14 @@ impl Rate {
             return Duration::ZERO;
         }
         let begun = self.samples.front().map_or(now, |(start, _)| *start);
-        // What is forgotten by then counts no more.
+        // Samples expire after the retention period, so a longer wait is never needed.
         let kept = self.window.length().saturating_mul(self.window.windows());
         let over = seconds(sum / limit).min(kept).saturating_sub(now.since(begun));
         over.max(Duration::from_millis(1))
     }
 
-    /// The time that the sum is over.
+    /// Returns the time span by which the sum of the samples is divided, extended to the minimum span if
+    /// necessary.
     fn elapsed(&self, now: Instant) -> Duration {
         let length = self.window.length();
         let oldest = self.samples.front().map_or(now, |(start, _)| *start);
@@ -105,8 +110,8 @@ impl Rate {
     }
 }
 
-/// A bucket that fills at a rate, up to what all windows together allow (KIP-599). A large operation may overdraw
-/// it once, and the next waits.
+/// A token bucket that refills at the quota's rate, up to the amount that all windows together allow (KIP-599).
+/// One large operation may overdraw the bucket, and the next operation must then wait.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenBucket {
     window: QuotaWindow,
@@ -115,18 +120,18 @@ pub(crate) struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// A full bucket for this rate.
+    /// Creates a full bucket that refills at `per_second` tokens per second.
     pub(crate) fn new(window: QuotaWindow, now: Instant, per_second: f64) -> Self {
         Self { window, tokens: Self::most(window, per_second), filled: now }
     }
 
-    /// Whether it is overdrawn, and for how long it will be.
+    /// Returns the time until the bucket is no longer overdrawn, or zero if it is not overdrawn.
     pub(crate) fn throttle(&mut self, now: Instant, per_second: f64) -> Duration {
         self.fill(now, per_second);
         if self.tokens >= 0.0 { Duration::ZERO } else { seconds(-self.tokens / per_second) }
     }
 
-    /// Takes `amount` out.
+    /// Removes `amount` tokens from the bucket, which may overdraw it.
     pub(crate) fn record(&mut self, now: Instant, per_second: f64, amount: f64) {
         self.fill(now, per_second);
         self.tokens = (self.tokens - amount).min(Self::most(self.window, per_second));
@@ -143,7 +148,8 @@ impl TokenBucket {
     }
 }
 
-/// The longest that anybody is asked to wait: `throttle_time_ms` is an i32, and nobody waits for a day.
+/// The maximum throttle time. It must fit the `i32` of `throttle_time_ms`, and no client waits longer than a
+/// day.
 const THROTTLE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 fn seconds(seconds: f64) -> Duration {
@@ -164,10 +170,10 @@ mod tests {
     fn a_burst_counts_over_all_windows_but_one() {
         let mut rate = Rate::new(WINDOW);
         rate.record(at(5000), 1000.0);
-        // 1000 over the ten windows that count, though no time has passed
+        // The 1000 units are averaged over ten windows, although no time has passed.
         assert_eq!(rate.per_second(at(5000)), 100.0);
         assert_eq!(rate.throttle(at(5000), 100.0), Duration::ZERO);
-        // twice the limit: the same again in waiting
+        // At twice the limit, the throttle time equals the measured span.
         assert_eq!(rate.throttle(at(5000), 50.0), Duration::from_secs(10));
     }
 
@@ -180,7 +186,7 @@ mod tests {
         let measured = rate.per_second(at(60_000));
         assert!((95.0..=111.0).contains(&measured), "{measured}");
         assert!(rate.samples.len() <= 12);
-        assert_eq!(rate.per_second(at(90_000)), 0.0, "what is old is forgotten");
+        assert_eq!(rate.per_second(at(90_000)), 0.0, "old samples expire");
     }
 
     #[test]

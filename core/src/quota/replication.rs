@@ -1,31 +1,33 @@
-//! Replication throttles (KIP-73): how many bytes throttled replicas may still copy, or give away.
+//! Replication throttles (KIP-73), which limit the bytes per second that throttled replicas fetch or serve.
 //!
-//! One quota is shared by all throttled replicas of a broker's side. Which replicas those are
-//! ([`crate::config::ThrottledReplicas`]), and that members of the ISR are never held back, is the shell's to know: what
-//! in-sync replicas copy counts as well, so that the sum keeps to the limit as far as it can.
+//! A broker has one quota for its leaders and one for its followers, each shared by all throttled replicas on
+//! that side. The shell decides which replicas are throttled ([`crate::config::ThrottledReplicas`]) and never
+//! delays ISR members. The traffic of in-sync replicas still counts against the quota, so that the total stays
+//! within the limit as far as possible.
 
 use super::rate::Rate;
 use crate::config::QuotaWindow;
 use crate::time::Instant;
 
-/// What throttled replicas may do on one side, leading or following.
+/// The replication byte rate quota shared by a broker's throttled replicas on one side: leader or follower.
 #[derive(Clone, Debug)]
 pub struct ReplicationQuota {
     window: QuotaWindow,
-    /// Bytes per second; none is no limit.
+    /// The limit in bytes per second, or `None` if replication is unlimited.
     limit: Option<f64>,
     rate: Rate,
 }
 
 impl ReplicationQuota {
-    /// No limit yet.
+    /// Creates a quota without a limit.
     pub const fn new(window: QuotaWindow) -> Self {
         Self { window, limit: None, rate: Rate::strict(window) }
     }
 
-    /// Puts other settings in force; whether the limit is another. What was measured stays while there is one.
+    /// Applies a new window and limit, and returns whether the limit changed. The measured rate is reset if the
+    /// window changes or the limit is removed.
     pub fn configure(&mut self, window: QuotaWindow, bytes_per_second: Option<i64>) -> bool {
-        // Rates are of bytes a second: 2^53 of them are counted exactly.
+        // An `f64` represents byte counts exactly up to 2^53.
         #[allow(clippy::cast_precision_loss, reason = "see above")]
         let limit = bytes_per_second.map(|bytes| bytes.max(0) as f64);
         if window != self.window || limit.is_none() {
@@ -35,12 +37,12 @@ impl ReplicationQuota {
         std::mem::replace(&mut self.limit, limit) != limit
     }
 
-    /// Whether there is a limit: if not, nothing is counted.
+    /// Returns whether a limit is set. Without a limit, no traffic is measured.
     pub const fn is_limited(&self) -> bool {
         self.limit.is_some()
     }
 
-    /// Throttled replicas copied so many bytes.
+    /// Records that throttled replicas transferred `bytes` bytes.
     pub fn record(&mut self, now: Instant, bytes: u64) {
         #[allow(clippy::cast_precision_loss, reason = "as in configure")]
         let amount = bytes as f64;
@@ -49,9 +51,11 @@ impl ReplicationQuota {
         }
     }
 
-    /// Whether more may be copied now, after `planned` bytes that are not recorded yet; if not, from when on.
+    /// Checks whether throttled replicas may transfer more data now, counting `planned` bytes that are not
+    /// recorded yet. The error holds the earliest time to retry.
     ///
-    /// As in Kafka the last copy may go above the limit: a batch is larger than what is left more often than not.
+    /// As in Kafka, the last admitted transfer may exceed the limit, because a batch is usually larger than the
+    /// remaining allowance.
     pub fn admit(&mut self, now: Instant, planned: u64) -> Result<(), Instant> {
         let Some(limit) = self.limit else { return Ok(()) };
         #[allow(clippy::cast_precision_loss, reason = "as in configure")]
@@ -83,7 +87,7 @@ mod tests {
         quota.record(at(0), u64::MAX);
         assert_eq!(quota.admit(at(0), u64::MAX), Ok(()));
         quota.configure(WINDOW, Some(1000));
-        assert_eq!(quota.admit(at(0), 0), Ok(()), "what was copied before the limit does not count");
+        assert_eq!(quota.admit(at(0), 0), Ok(()), "bytes from before the limit was set do not count");
     }
 
     #[test]
@@ -91,11 +95,11 @@ mod tests {
         let mut quota = quota(1000);
         assert_eq!(quota.admit(at(0), 1000), Ok(()), "a second's worth at once");
         quota.record(at(0), 5000);
-        let free = quota.admit(at(0), 0).expect_err("five seconds' worth is above");
+        let free = quota.admit(at(0), 0).expect_err("five seconds' worth exceeds the limit");
         assert!(free >= at(5000) && free <= at(5010), "{free:?}");
         assert!(quota.admit(at(4990), 0).is_err());
         assert_eq!(quota.admit(free, 0), Ok(()));
-        assert!(quota.admit(free, 1000).is_err(), "what is planned counts");
+        assert!(quota.admit(free, 1000).is_err(), "planned bytes count");
     }
 
     #[test]
@@ -110,7 +114,7 @@ mod tests {
                     now = now + Duration::from_millis(1);
                 }
                 Err(free) => {
-                    assert!(free > now, "time goes on");
+                    assert!(free > now, "the retry time is in the future");
                     now = free;
                 }
             }
@@ -125,7 +129,7 @@ mod tests {
         quota.record(at(0), 10);
         let free = quota.admit(at(0), 0).expect_err("nothing is allowed");
         assert!(free >= at(11_000), "{free:?}");
-        assert_eq!(quota.admit(free, 0), Ok(()), "what is old is forgotten");
+        assert_eq!(quota.admit(free, 0), Ok(()), "old samples expire");
     }
 
     #[test]

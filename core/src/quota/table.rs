@@ -1,46 +1,48 @@
-//! Which limit holds for whom.
+//! Resolves the quota limit that applies to a user, client id or IP address.
 
 use super::QuotaKind;
 use crate::metadata::QuotaEntity;
 use crate::sorted::SortedMap;
 use std::net::IpAddr;
 
-/// Who shares a measured rate: a limit on a user alone is shared by all clients of that user.
+/// The set of clients that share one measured rate. For example, all clients of a user share a limit that names
+/// only the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sharer {
-    /// One client id of one user.
+    /// The connections of one user with one client id, given in that order.
     UserClient(String, String),
-    /// All clients of a user.
+    /// All connections of one user, with any client id.
     User(String),
-    /// A client id, whoever the user is.
+    /// All connections with one client id, from any user.
     Client(String),
-    /// An address.
+    /// All connections from one IP address.
     Ip(IpAddr),
 }
 
-/// A limit and who shares it.
+/// A resolved quota limit, and the scope of clients that share it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limit {
-    /// Per second, in the kind's own unit.
+    /// The allowed amount per second, in the unit of the [`QuotaKind`].
     pub per_second: f64,
-    /// Who is measured together.
+    /// The clients whose usage is measured together against this limit.
     pub sharer: Sharer,
 }
 
-/// All limits, to be asked for each request.
+/// All configured client quotas, indexed for lookup on every request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaTable {
-    /// By user and client id; the inner `None` is the default, the outer that the entity does not name the type.
+    /// The limits by user and client id. In each key part, the outer `None` means that the entity omits that
+    /// type, and the inner `None` means the default entity.
     users: SortedMap<(Option<Name>, Option<Name>), Values>,
     ips: SortedMap<Name, Values>,
 }
 
-/// A name or, if it is none, the default of its type.
+/// The name of a quota entity, or `None` for the default entity of its type.
 type Name = Option<String>;
 type Values = SortedMap<QuotaKind, f64>;
 
 impl QuotaTable {
-    /// The table of the image's quotas.
+    /// Builds the table from the quotas in the metadata image. Ignores unknown quota keys.
     pub fn new<'a>(quotas: impl IntoIterator<Item = (&'a QuotaEntity, &'a SortedMap<String, f64>)>) -> Self {
         let mut table = Self::default();
         for (entity, values) in quotas {
@@ -55,17 +57,18 @@ impl QuotaTable {
         table
     }
 
-    /// Whether there are no limits at all, which is the common case.
+    /// Returns whether no quotas are configured, which is the common case.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty() && self.ips.is_empty()
     }
 
-    /// Whether anybody has a limit of this kind.
+    /// Returns whether any entity has a limit of the given kind.
     pub fn has(&self, kind: QuotaKind) -> bool {
         self.users.values().chain(self.ips.values()).any(|values| values.contains_key(&kind))
     }
 
-    /// The limit for a user's client; the first of Kafka's eight levels that says one (KIP-55).
+    /// Returns the limit for a user and client id: the first one configured among Kafka's eight precedence
+    /// levels (KIP-55).
     pub fn limit(&self, kind: QuotaKind, user: &str, client: &str) -> Option<Limit> {
         if self.users.is_empty() {
             return None;
@@ -88,7 +91,7 @@ impl QuotaTable {
         })
     }
 
-    /// The limit for new connections from an address.
+    /// Returns the connection creation rate limit for `address`, falling back to the default IP limit.
     pub(crate) fn ip_limit(&self, address: IpAddr) -> Option<Limit> {
         if self.ips.is_empty() {
             return None;
@@ -119,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_most_specific_limit_wins() {
-        // From the least specific level to the most; each beats those before it.
+        // Ordered from the least specific level to the most specific. Each level overrides the earlier ones.
         let levels: [&[(&str, Option<&str>)]; 8] = [
             &[("client-id", None)],
             &[("client-id", Some("c"))],
@@ -133,7 +136,7 @@ mod tests {
         let mut quotas = Vec::new();
         for (value, entity) in (1u8..).zip(levels) {
             quotas.push((entity, f64::from(value)));
-            let limit = table(&quotas).limit(QuotaKind::Produce, "u", "c").expect("there is one");
+            let limit = table(&quotas).limit(QuotaKind::Produce, "u", "c").expect("a limit applies");
             assert_eq!(limit.per_second, f64::from(value), "{entity:?}");
         }
         assert_eq!(table(&quotas).limit(QuotaKind::Fetch, "u", "c"), None, "another kind");

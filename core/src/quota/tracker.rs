@@ -1,4 +1,4 @@
-//! The rates of those who have a limit.
+//! Measures the usage of clients that have a quota, and computes their throttle times.
 
 use super::QuotaKind;
 use super::rate::{Rate, TokenBucket};
@@ -10,29 +10,33 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A generation of rates ends after this time, or when it is full: what was not used in two of them is forgotten.
-/// Kafka forgets after an hour, too.
+/// The maximum age of a generation of quota meters; a full generation ends earlier. A meter that is unused for
+/// two generations is dropped, much as Kafka expires idle quota sensors after an hour.
 const GENERATION: Duration = Duration::from_secs(1800);
 
-/// How many rates a generation holds. Client ids are the clients' to invent, so memory must not follow their number.
+/// The maximum number of quota meters in one generation. Clients choose their own ids, so memory use must not
+/// grow with the number of ids.
 const GENERATION_RATES_MAX: usize = 10_000;
 
-/// Who is asking.
+/// The user and client id of a request, which together select its quota.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
-    /// The authenticated user; Kafka's word for none is `ANONYMOUS`.
+    /// The authenticated user name, or `ANONYMOUS` for an unauthenticated client, as in Kafka.
     pub user: &'a str,
-    /// The client id of the request; none is empty.
+    /// The client id from the request header, or the empty string if there is none.
     pub id: &'a str,
 }
 
+/// The usage measurement for one quota kind and scope: a token bucket for controller mutations, and a windowed
+/// rate otherwise.
 #[derive(Clone, Debug)]
 enum Meter {
     Rate(Rate),
     Bucket(TokenBucket),
 }
 
-/// Measures and limits. Costs nothing while there are no quotas.
+/// Measures client usage against the configured quotas and computes throttle times. Measures nothing while no
+/// quotas are configured.
 #[derive(Debug)]
 pub struct Quotas {
     table: Arc<QuotaTable>,
@@ -44,7 +48,8 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    /// No limits yet. The windows are the broker's `quota.window.*` and `controller.quota.window.*`.
+    /// Creates a tracker without limits. The windows come from the broker's `quota.window.*` and
+    /// `controller.quota.window.*` settings.
     pub fn new(window: QuotaWindow, controller_window: QuotaWindow) -> Self {
         Self {
             table: Arc::default(),
@@ -56,7 +61,8 @@ impl Quotas {
         }
     }
 
-    /// Takes the limits of a new image. What was measured stays.
+    /// Replaces the limits with those of a new metadata image. Existing measurements are retained unless the
+    /// new table is empty.
     pub fn set_table(&mut self, table: Arc<QuotaTable>) {
         self.table = table;
         if self.table.is_empty() {
@@ -65,42 +71,46 @@ impl Quotas {
         }
     }
 
-    /// Whether nobody has a limit: a caller may then spare the measuring.
+    /// Returns whether no quotas are configured, in which case callers can skip their measurements.
     pub fn is_idle(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// How many rates are kept.
+    /// Returns the number of quota meters in memory.
     pub fn len(&self) -> usize {
         self.young.len() + self.old.len()
     }
 
-    /// Whether no rate is kept.
+    /// Returns whether the tracker holds no quota meters.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Records what a client did, and answers how long it is to wait: `throttle_time_ms`, and how long its
-    /// connection stays muted. For [`QuotaKind::Produce`] and [`QuotaKind::Fetch`] the amount is bytes.
+    /// Records a client's usage and returns its throttle time, which is both the response's `throttle_time_ms`
+    /// and the time for which the connection is muted. For [`QuotaKind::Produce`] and [`QuotaKind::Fetch`],
+    /// `amount` is in bytes.
     pub fn record(&mut self, now: Instant, kind: QuotaKind, client: Client<'_>, amount: f64) -> Duration {
         let limit = self.table.limit(kind, client.user, client.id);
         limit.map_or(Duration::ZERO, |limit| self.record_against(now, kind, limit, amount))
     }
 
-    /// Records the time that a client's request took from a handler. Nobody waits longer than a window for this.
+    /// Records the handler time of a client's request and returns the throttle time, which is capped at one
+    /// quota window.
     pub fn record_request(&mut self, now: Instant, client: Client<'_>, took: Duration) -> Duration {
         self.record(now, QuotaKind::Request, client, took.as_secs_f64() * 100.0).min(self.window_length())
     }
 
-    /// Takes back what was recorded for an answer that is not sent: a throttled fetch gets an empty one (KIP-219).
+    /// Cancels the usage recorded for a response that will not be sent, because a throttled fetch receives an
+    /// empty response instead (KIP-219).
     pub fn unrecord(&mut self, now: Instant, kind: QuotaKind, client: Client<'_>, amount: f64) {
         if let Some(limit) = self.table.limit(kind, client.user, client.id) {
             self.record_against(now, kind, limit, -amount);
         }
     }
 
-    /// Records that an address connects. One that comes too soon is not let in, does not count, and is closed after
-    /// the time in the error, a window at most (KIP-612).
+    /// Records a new connection from `address`, or rejects it if the address exceeds its connection creation
+    /// rate (KIP-612). A rejected connection does not count. The error holds the delay before the caller closes
+    /// it, which is at most one quota window.
     pub fn admit_connection(&mut self, now: Instant, address: IpAddr) -> Result<(), Duration> {
         let address = address.to_canonical();
         let Some(limit) = self.table.ip_limit(address) else { return Ok(()) };
@@ -116,8 +126,8 @@ impl Quotas {
         Duration::from_secs(u64::try_from(self.window.seconds).unwrap_or(1))
     }
 
-    /// Whether a client may make or delete this many partitions: if so they are recorded, else the error says
-    /// when it may (THROTTLING_QUOTA_EXCEEDED, KIP-599).
+    /// Checks whether a client may create or delete `amount` partitions, and records them if so. Otherwise the
+    /// error holds the time until the client may retry (THROTTLING_QUOTA_EXCEEDED, KIP-599).
     pub fn admit_mutations(&mut self, now: Instant, client: Client<'_>, amount: f64) -> Result<(), Duration> {
         let kind = QuotaKind::ControllerMutation;
         let Some(limit) = self.table.limit(kind, client.user, client.id) else {
@@ -226,7 +236,7 @@ mod tests {
     fn mutations_are_admitted_until_the_bucket_is_overdrawn() {
         let mut quotas = quotas(&[("user", None)], "controller_mutation_rate", 1.0);
         assert_eq!(quotas.admit_mutations(at(0), client("c"), 11.0), Ok(()));
-        assert_eq!(quotas.admit_mutations(at(0), client("c"), 30.0), Ok(()), "one overdraws it");
+        assert_eq!(quotas.admit_mutations(at(0), client("c"), 30.0), Ok(()), "one request may overdraw the bucket");
         assert_eq!(quotas.admit_mutations(at(0), client("c"), 1.0), Err(Duration::from_secs(30)));
         assert_eq!(quotas.admit_mutations(at(30_000), client("c"), 1.0), Ok(()));
     }
@@ -240,9 +250,9 @@ mod tests {
         }
         assert_eq!(quotas.admit_connection(at(0), one), Err(Duration::from_millis(500)));
         let mapped = "::ffff:10.0.0.1".parse().expect("an address");
-        assert!(quotas.admit_connection(at(0), mapped).is_err(), "the same address, written otherwise");
-        assert_eq!(quotas.admit_connection(at(0), other), Ok(()), "each address by itself");
-        assert_eq!(quotas.admit_connection(at(10_600), one), Ok(()), "who was held off did not count");
+        assert!(quotas.admit_connection(at(0), mapped).is_err(), "the same address, in IPv4-mapped form");
+        assert_eq!(quotas.admit_connection(at(0), other), Ok(()), "each address has its own rate");
+        assert_eq!(quotas.admit_connection(at(10_600), one), Ok(()), "rejected connections did not count");
     }
 
     #[test]
@@ -252,7 +262,7 @@ mod tests {
             quotas.record(at(i), QuotaKind::Produce, client(&format!("c{i}")), 1.0);
         }
         assert!(quotas.len() <= 2 * GENERATION_RATES_MAX);
-        // two generations later the rest is gone, too
+        // Two generations later, the remaining meters have been dropped too.
         quotas.record(at(4_000_000), QuotaKind::Produce, client("a"), 1.0);
         quotas.record(at(8_000_000), QuotaKind::Produce, client("b"), 1.0);
         assert_eq!(quotas.len(), 2);

@@ -1,4 +1,5 @@
-//! The requests of partitions and producers to the controller: waiting, sent, given up and sent again.
+//! Queues for the requests that a broker sends to the controller on behalf of its partitions and producers.
+//! Each queue has at most one request in flight, and retries after a timeout or a rejection.
 
 use crate::ids::TopicPartition;
 use crate::metadata::peer::{AlterPartition, ReplicaHealth};
@@ -6,18 +7,18 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::tier::PointerProposal;
 use crate::time::Instant;
 
-/// The most changes in one request.
+/// The maximum number of proposals or health reports in one request to the controller.
 const BATCH_MAX: usize = 1000;
 
-/// A request that was sent.
+/// A request to the controller that awaits its reply.
 #[derive(Clone, Copy, Debug)]
 struct Out {
     correlation: u64,
-    /// When it is given up.
+    /// The time at which the request times out and may be sent again.
     until: Instant,
 }
 
-/// A change of one partition that its leader wants: of the ISR, or of the pointer into the object store.
+/// A change that a partition leader proposes to the controller: a new ISR or a new manifest pointer.
 pub(super) trait Alteration: PartialEq {
     fn partition(&self) -> TopicPartition;
 }
@@ -34,12 +35,13 @@ impl Alteration for PointerProposal {
     }
 }
 
-/// Changes that leaders want: at most one for each partition waits, one batch is out.
+/// A queue of partition leaders' proposals to the controller. At most one proposal per partition is pending,
+/// and at most one batch is in flight.
 #[derive(Debug)]
 pub(super) struct Alterations<T> {
     waiting: SortedMap<TopicPartition, T>,
     out: Option<(Out, Vec<T>)>,
-    /// Nothing is sent before.
+    /// The end of the retry backoff, before which no batch is sent.
     not_before: Option<Instant>,
 }
 
@@ -50,7 +52,8 @@ impl<T> Default for Alterations<T> {
 }
 
 impl<T: Alteration> Alterations<T> {
-    /// A leader wants this, whatever it wanted before.
+    /// Queues a proposal, replacing the partition's pending one. Does nothing if an identical proposal is in
+    /// flight.
     pub(super) fn want(&mut self, item: T) {
         let is_out = self.out.as_ref().is_some_and(|(_, items)| items.contains(&item));
         if !is_out {
@@ -58,7 +61,8 @@ impl<T: Alteration> Alterations<T> {
         }
     }
 
-    /// What is to be sent now.
+    /// Removes and returns the next batch of proposals to send. Returns `None` if a batch is in flight, nothing
+    /// is pending, or the backoff has not ended.
     pub(super) fn next_batch(&mut self, now: Instant) -> Option<Vec<T>> {
         if self.out.is_some() || self.waiting.is_empty() || self.not_before.is_some_and(|at| now < at) {
             return None;
@@ -76,12 +80,13 @@ impl<T: Alteration> Alterations<T> {
         self.out.as_ref().is_some_and(|(out, _)| out.correlation == correlation)
     }
 
-    /// The items of the batch that is out, which is out no more.
+    /// Completes the request in flight and returns its proposals.
     pub(super) fn answered(&mut self) -> Vec<T> {
         self.out.take().map(|(_, items)| items).unwrap_or_default()
     }
 
-    /// What is out waits again, but for what has a newer wish in its place.
+    /// Moves the proposals in flight back to the queue, except where the partition has a newer pending
+    /// proposal. Also clears the backoff.
     pub(super) fn take_back(&mut self) {
         for item in self.answered() {
             self.waiting.entry(item.partition()).or_insert(item);
@@ -89,13 +94,13 @@ impl<T: Alteration> Alterations<T> {
         self.not_before = None;
     }
 
-    /// The same, to be sent again at that time.
+    /// Requeues the proposals in flight and sends nothing before `until`.
     pub(super) fn pause(&mut self, until: Instant) {
         self.take_back();
         self.not_before = Some(until);
     }
 
-    /// Gives up waiting for an answer that is overdue.
+    /// Requeues the proposals in flight if their request has timed out.
     pub(super) fn give_up(&mut self, now: Instant) {
         if self.out.as_ref().is_some_and(|(out, _)| out.until <= now) {
             self.take_back();
@@ -113,16 +118,17 @@ impl<T: Alteration> Alterations<T> {
     }
 }
 
-/// Which replicas failed here, or were made anew after that, and what of it the controller has not confirmed.
+/// Tracks which local replicas have failed or were recreated after a failure, and which of these reports the
+/// controller has not confirmed yet.
 #[derive(Debug, Default)]
 pub(super) struct HealthReports {
-    /// How each replica is, of which there was something to say.
+    /// The latest health of each replica that has had a health change to report.
     known: SortedMap<TopicPartition, ReplicaHealth>,
     unconfirmed: SortedSet<TopicPartition>,
     out: Option<(Out, Vec<ReplicaHealth>)>,
-    /// Nothing is sent before.
+    /// The end of the retry backoff, before which no report is sent.
     not_before: Option<Instant>,
-    /// The cluster has agreed that such things are written down.
+    /// Whether the cluster's metadata format supports health reports. No report is sent until it does.
     is_taken: bool,
 }
 
@@ -131,7 +137,7 @@ impl HealthReports {
         self.is_taken = is_taken;
     }
 
-    /// A replica is like this from now on.
+    /// Records a replica's current health, and queues a report if the health has changed.
     pub(super) fn note(&mut self, partition: TopicPartition, is_failed: bool) {
         let before = self.known.get(&partition);
         if before.is_none_or(|before| before.is_failed != is_failed) {
@@ -141,21 +147,22 @@ impl HealthReports {
         }
     }
 
-    /// A replica is here no more.
+    /// Drops the health record of a replica that is no longer on this broker.
     pub(super) fn forget(&mut self, partition: TopicPartition) {
         self.known.remove(&partition);
         self.unconfirmed.remove(&partition);
     }
 
-    /// The broker has a registration, perhaps one under which nothing was said yet. What was confirmed as made anew is as
-    /// any replica.
+    /// Queues all failed replicas again after the broker has registered, because the new registration may lack
+    /// them. A replica whose recreation was confirmed needs no report.
     pub(super) fn begin(&mut self) {
         self.take_back();
         let failed = self.known.values().filter(|known| known.is_failed);
         self.unconfirmed.extend(failed.map(|known| known.partition));
     }
 
-    /// What is to be sent now.
+    /// Returns the next batch of unconfirmed health reports. Returns `None` if reports are disabled, a batch is
+    /// in flight, nothing is unconfirmed, or the backoff has not ended.
     pub(super) fn next_batch(&self, now: Instant) -> Option<Vec<ReplicaHealth>> {
         let is_over = self.not_before.is_none_or(|at| at <= now);
         if !self.is_taken || self.out.is_some() || self.unconfirmed.is_empty() || !is_over {
@@ -174,7 +181,8 @@ impl HealthReports {
         self.out.as_ref().is_some_and(|(out, _)| out.correlation == correlation)
     }
 
-    /// What is out is committed; what has changed since is still to be said.
+    /// Marks the reports in flight as committed by the controller. A replica whose health has changed since
+    /// they were sent stays unconfirmed.
     pub(super) fn confirmed(&mut self) {
         let Some((_, items)) = self.out.take() else { return };
         for item in items {
@@ -208,7 +216,8 @@ impl HealthReports {
     }
 }
 
-/// Something that is either wanted or not, asked for once at a time.
+/// The state of a controller request that has no items, such as a producer id allocation. At most one such
+/// request is in flight.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     is_wanted: bool,
@@ -221,7 +230,7 @@ impl Wanted {
         self.is_wanted = true;
     }
 
-    /// Whether it is to be asked for now.
+    /// Returns whether the request should be sent now: it is needed, not in flight, and not backing off.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         self.is_wanted && self.out.is_none() && self.not_before.is_none_or(|at| at <= now)
     }

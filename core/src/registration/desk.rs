@@ -1,7 +1,8 @@
-//! What the active controller answers to a broker: planned when the broker asks, and final once that is committed.
+//! The active controller's handling of broker requests. A reply is planned when the request arrives, and
+//! finalised once the plan is committed.
 //!
-//! Between the two, other plans may have been committed. So a heartbeat is answered with what the committed metadata say
-//! of the broker then, whatever was planned (CQ-11).
+//! Other plans may be committed between those two steps. A heartbeat reply therefore reports the broker's state
+//! in the committed metadata at reply time, regardless of what was planned (CQ-11).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,25 +19,26 @@ use crate::metadata::{
 use crate::time::{Alarm, Instant};
 use crate::transport::LinkEvent;
 
-/// What the active controller knows of living brokers, and what it must do at which time. It is empty on
-/// other nodes.
+/// The active controller's broker sessions, and the deadlines for fencing brokers and rebalancing leaders.
+/// Empty on all other nodes.
 #[derive(Debug, Default)]
 pub struct Seat {
     sessions: Sessions,
-    /// When leaders are brought back next (`leader.imbalance.check.interval.seconds`).
+    /// The time of the next preferred leader election (`leader.imbalance.check.interval.seconds`).
     rebalance_at: Option<Instant>,
-    /// The earliest deadline that the host knows of.
+    /// The earliest deadline that the host has armed.
     alarm: Alarm,
 }
 
 impl Seat {
-    /// Whether this node is the active controller, and has begun to listen to brokers.
+    /// Returns whether this node is the active controller and has started to track broker sessions.
     pub const fn is_taken(&self) -> bool {
         self.sessions.is_active()
     }
 
-    /// This node has become the active controller: all sessions begin afresh. `silent` is the one whose silence made it so,
-    /// and leaders are brought back every `rebalance_interval`.
+    /// Starts fresh sessions for all brokers when this node becomes the active controller. `silent_predecessor`
+    /// is the previous controller, if its silence caused the election. Preferred leader elections run every
+    /// `rebalance_interval`.
     pub fn take(
         &mut self,
         now: Instant,
@@ -49,18 +51,18 @@ impl Seat {
         self.rebalance_at = rebalance_interval.map(|interval| now + interval);
     }
 
-    /// This node is not the active controller any more.
+    /// Drops all sessions and deadlines when this node stops being the active controller.
     pub fn leave(&mut self) {
         self.sessions.end();
         self.rebalance_at = None;
     }
 
-    /// The sessions of brokers.
+    /// Returns mutable access to the broker sessions.
     pub const fn sessions(&mut self) -> &mut Sessions {
         &mut self.sessions
     }
 
-    /// News of the way to a broker.
+    /// Updates a broker's session after the connection to that broker came up, was reset, or was refused.
     pub fn link(&mut self, now: Instant, peer: BrokerId, link: LinkEvent) {
         match link {
             LinkEvent::Up => self.sessions.link_up(peer),
@@ -69,7 +71,8 @@ impl Seat {
         }
     }
 
-    /// What the active controller is to do now, one after the other. Leaders are brought back again an `interval` later.
+    /// Returns the next task that is due, if any. Call it repeatedly until it returns `None`. Returning a
+    /// leader rebalance schedules the next one `interval` later.
     pub fn duty(&mut self, now: Instant, interval: Option<Duration>) -> Option<Duty> {
         let expired = self.sessions.expired(now);
         if !expired.is_empty() {
@@ -80,51 +83,54 @@ impl Seat {
         interval.map(|_| Duty::RebalanceLeaders)
     }
 
-    /// The deadline `at` has passed.
+    /// Records that the host has fired the deadline `at`.
     pub fn due(&mut self, at: Instant) {
         self.alarm.fired(at);
     }
 
-    /// The next deadline, if the host does not know of it or an earlier one yet.
+    /// Returns the next deadline for the host to arm, or `None` if the host has already armed that deadline or
+    /// an earlier one.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
         let next = self.sessions.next_timeout().into_iter().chain(self.rebalance_at).min();
         self.alarm.arm(next)
     }
 }
 
-/// What the active controller does in time.
+/// A task that the active controller must perform when a deadline passes.
 #[derive(Debug)]
 pub enum Duty {
-    /// These brokers are silent: they are to lead nothing any more.
+    /// Fence these brokers, whose sessions have expired, so that they lead no partitions.
     Fence(Vec<Expired>),
-    /// Preferred leaders are to lead again.
+    /// Move partition leaderships back to the preferred leaders.
     RebalanceLeaders,
 }
 
-/// A broker that asks.
+/// A request to the controller, together with the broker that sent it.
 #[derive(Clone, Debug)]
 pub struct Asker {
-    /// Who.
+    /// The id of the broker that sent the request.
     pub from: BrokerId,
     pub request: Arc<BrokerRequest>,
 }
 
-/// What was planned for a request.
+/// The result of planning a broker's request, from which the reply is built once the plan is committed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decided {
-    /// The broker has this registration.
+    /// The broker is registered with this broker epoch.
     Registered(BrokerEpoch),
-    /// The broker lives; the metadata will say how it stands.
+    /// The heartbeat was accepted. The committed metadata will determine whether the reply reports the broker
+    /// as fenced or allowed to stop.
     Lives(HeartbeatReply),
-    /// This is the answer.
+    /// The final reply body, which needs no adjustment after the commit.
     Done(BrokerReplyBody),
 }
 
-/// A plan's answer: what was decided, or why the broker is refused.
+/// The response of a plan for a broker's request: the planned reply, or the reason for rejecting the request.
 pub type RegistrationResult = Result<Decided, BrokerRefusal>;
 
 impl Asker {
-    /// Takes note of a sign of life, by the committed metadata. Whether a process of that broker is alive.
+    /// Renews the broker's session if the request is a heartbeat whose epoch matches the committed
+    /// registration. Returns whether the broker has a live session.
     pub fn note(&self, now: Instant, sessions: &mut Sessions, image: &MetadataImage) -> bool {
         if let BrokerRequestBody::Heartbeat(heartbeat) = &self.request.body
             && image.broker(self.from).is_some_and(|known| known.epoch == heartbeat.broker_epoch)
@@ -134,7 +140,8 @@ impl Asker {
         sessions.is_alive(now, self.from)
     }
 
-    /// Plans what the broker asks for. `is_alive` is what [`Asker::note`] said.
+    /// Plans the metadata records and the reply for the broker's request. `is_alive` is the result of
+    /// [`RequestingBroker::record_heartbeat`].
     pub fn plan(
         &self,
         controller: &Controller,
@@ -176,8 +183,8 @@ impl Asker {
         }
     }
 
-    /// The reply, now that the plan is committed and in `image`, or will never be. `is_followed` tells whether nobody else
-    /// can lead the quorum.
+    /// Builds the reply once the plan is committed and applied to `image`, or has failed. `has_leader_lease`
+    /// means that no other node can be leading the quorum; without it, a heartbeat receives `NotController`.
     pub fn reply(
         &self,
         now: Instant,
@@ -204,7 +211,8 @@ impl Asker {
         self.request.reply(body)
     }
 
-    /// What the committed metadata say of a broker; nothing if they do not know this process of it.
+    /// Builds a heartbeat reply from the broker's state in the committed metadata. Returns `None` if the
+    /// committed registration does not have the heartbeat's broker epoch.
     fn stands(
         &self,
         sessions: &mut Sessions,

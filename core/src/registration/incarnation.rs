@@ -1,19 +1,23 @@
-//! The name of a broker's process, which shows how much its data directory knew when the process began.
+//! The incarnation id of a broker process, which encodes the broker epoch that the process found in its data
+//! directory at startup.
 //!
-//! A registration is saved in the data directory before the broker is let in
-//! ([`Input::Remembered`](super::Input::Remembered)). So a process that began with an older registration than the
-//! present one is an older process, and its request comes late. The name has room for the epoch of that registration.
-//! Earlier releases draw the whole name at random. They accept ours as such a name, and theirs say nothing here,
-//! except for one in 65,536 that begins like ours.
+//! A broker persists its epoch before it is unfenced
+//! ([`LifecycleInput::EpochPersisted`](super::LifecycleInput::EpochPersisted)). A process that started with an
+//! epoch older than the current registration's is therefore an older process, and its registration request is a
+//! delayed one.
+//!
+//! Earlier releases generate the entire id at random. They accept this release's ids like any other. Their own
+//! ids encode no epoch, although one in 65,536 happens to start with the same prefix.
 
 use crate::ids::BrokerEpoch;
 
-/// What names that tell something begin with.
+/// The prefix of the incarnation ids that encode a broker epoch.
 const MARK: [u8; 2] = *b"hw";
 
-/// The name of a process that finds `remembered` on its disk. `drawn` is drawn anew by every process (KIP-380).
+/// Builds the incarnation id of a process that found `persisted_epoch` in its data directory. Every process
+/// must supply fresh `random` bytes (KIP-380).
 pub fn incarnation(remembered: Option<BrokerEpoch>, drawn: [u8; 8]) -> [u8; 16] {
-    // Epochs are offsets of the metadata log; 48 bits are more than it ever has.
+    // A broker epoch is a metadata log offset, which never needs more than 48 bits.
     let told = remembered.map_or(0, |epoch| epoch.0.saturating_add(1)).to_be_bytes();
     let mut name = [0; 16];
     name[..2].copy_from_slice(&MARK);
@@ -22,7 +26,8 @@ pub fn incarnation(remembered: Option<BrokerEpoch>, drawn: [u8; 8]) -> [u8; 16] 
     name
 }
 
-/// The registration that a process of this name knew of when it began, −1 if none. `None` if the name does not tell.
+/// Returns the broker epoch that the process with this incarnation id found on disk at startup, or epoch −1 if
+/// it found none. Returns `None` if the id does not encode an epoch.
 pub(crate) fn remembered_by(incarnation: &[u8; 16]) -> Option<BrokerEpoch> {
     let [mark @ .., a, b, c, d, e, f] = incarnation.first_chunk::<8>()?;
     let told = i64::from_be_bytes([0, 0, *a, *b, *c, *d, *e, *f]);
@@ -41,6 +46,6 @@ mod tests {
             assert_eq!(remembered_by(&name), Some(remembered.unwrap_or(BrokerEpoch(-1))));
             assert_eq!(name[8..], [9; 8]);
         }
-        assert_eq!(remembered_by(&[7; 16]), None, "drawn by a release before");
+        assert_eq!(remembered_by(&[7; 16]), None, "a random id from an earlier release");
     }
 }

@@ -1,12 +1,13 @@
-//! A leader's proposal of another ISR, as it goes to the controller and comes back.
+//! Converts a partition leader's ISR proposal into a controller request, and the controller's reply into an
+//! input for the replica.
 
 use crate::cell::IsrProposal;
 use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use crate::metadata::peer::{AlterPartition, AlterPartitionRefusal, AlteredPartition, IsrMember};
 use crate::replica::{self, Input, IsrAccepted, IsrRefusal};
 
-/// The item of the request. Each member is named with the life that is meant: the one that fetched, or the one that is
-/// registered.
+/// Builds the `AlterPartition` request item for an ISR proposal. Each member carries the broker epoch with
+/// which it fetched, or else its registered broker epoch, or else −1.
 pub fn item(
     partition: TopicPartition,
     proposal: &IsrProposal,
@@ -21,7 +22,7 @@ pub fn item(
     AlterPartition { partition, leader_epoch, partition_epoch, isr }
 }
 
-/// What the replica that proposed is to hear.
+/// Converts the controller's result for an ISR proposal into the input for the replica that proposed it.
 pub fn answered(item: AlterPartition, result: Result<AlteredPartition, AlterPartitionRefusal>) -> Input {
     let proposed =
         |member: IsrMember| replica::IsrMember { broker: member.id, broker_epoch: Some(member.epoch) };
@@ -38,7 +39,7 @@ pub fn answered(item: AlterPartition, result: Result<AlteredPartition, AlterPart
     }
 }
 
-/// What a refusal means to the leader that proposed.
+/// Maps the controller's rejection of an ISR proposal to the category on which the partition leader acts.
 const fn meaning(refusal: AlterPartitionRefusal) -> IsrRefusal {
     match refusal {
         AlterPartitionRefusal::UnknownTopicId

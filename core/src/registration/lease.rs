@@ -1,47 +1,52 @@
-//! The time for which a broker can be sure that no other leads in its place.
+//! The broker lease: the period during which a broker can be sure that no other broker has taken over its
+//! partitions.
 //!
-//! The controller lets another broker lead only after it has not heard of this one for a while, or on purpose. So a
-//! heartbeat that is answered "not fenced" gives a lease. It counts from the moment when the heartbeat *left*, and it
-//! is shorter than the controller waits. A process that stood still sees by its own clock that its lease is over,
-//! before it hears from anyone.
+//! Apart from deliberate leader changes, the controller elects other leaders only after it has missed a
+//! broker's heartbeats for some time. A heartbeat reply of "not fenced" therefore grants a lease. The lease
+//! starts when the heartbeat was *sent*, and is shorter than the controller's timeout. A process that was
+//! paused can thus see from its own clock that the lease has expired, before it receives any message.
 
 use crate::planted;
 use crate::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Heartbeats whose answers may still come. Older ones would grant nothing any more.
+/// The maximum number of unanswered heartbeats whose send times are tracked. A reply to an older heartbeat
+/// would only grant a lease that has already expired.
 const REMEMBERED_MAX: usize = 16;
 
-/// A broker's lease. See the [module](self).
+/// Tracks how long a broker can be sure that it has not been fenced. See the [module](self).
 #[derive(Debug)]
 pub(super) struct Lease {
     length: Duration,
-    /// When each heartbeat left.
+    /// The correlation id and send time of each unanswered heartbeat, oldest first.
     sent: VecDeque<(u64, Instant)>,
     until: Until,
 }
 
+/// When a broker's lease ends. `SoleBroker` becomes `At` with the first heartbeat. An accepted heartbeat leads
+/// to `At`, and fencing or revocation to `Expired`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Until {
-    /// The only broker of a cluster has no other that could lead.
+    /// The lease has no end yet, because the cluster has no other broker that could take over.
     BeforeAnotherCame,
     Over,
     At(Instant),
 }
 
 impl Lease {
-    /// None yet.
+    /// Creates a lease that is not valid until a heartbeat is accepted.
     pub(super) const fn none(length: Duration) -> Self {
         Self { length, sent: VecDeque::new(), until: Until::Over }
     }
 
-    /// That of the only broker of a cluster: it lasts until it begins to speak, as another has come.
+    /// Creates the lease of a cluster's only broker. It has no expiry until the broker sends its first
+    /// heartbeat, which happens once another node has joined.
     pub(super) const fn of_the_only_broker(length: Duration) -> Self {
         Self { length, sent: VecDeque::new(), until: Until::BeforeAnotherCame }
     }
 
-    /// A heartbeat leaves.
+    /// Records that the heartbeat with this correlation id is being sent now.
     pub(super) fn asked(&mut self, now: Instant, correlation: u64) {
         if self.until == Until::BeforeAnotherCame {
             self.until = Until::At(now + self.length);
@@ -52,7 +57,8 @@ impl Lease {
         self.sent.push_back((correlation, now));
     }
 
-    /// A heartbeat is answered; `is_fenced` ends the lease.
+    /// Handles a heartbeat reply. Ends the lease if `is_fenced`, and otherwise extends it to one lease duration
+    /// after that heartbeat was sent.
     pub(super) fn answered(&mut self, correlation: u64, is_fenced: bool) {
         let sent = self.sent.iter().find(|(sent, _)| *sent == correlation).map(|(_, at)| *at);
         self.sent.retain(|(sent, _)| *sent > correlation);
@@ -69,13 +75,13 @@ impl Lease {
         }
     }
 
-    /// The controller knows this broker no more.
+    /// Ends the lease because the controller no longer recognises this broker's registration.
     pub(super) fn end(&mut self) {
         self.sent.clear();
         self.until = Until::Over;
     }
 
-    /// Whether it lasts.
+    /// Returns whether the lease is valid at `now`.
     pub(super) fn holds(&self, now: Instant) -> bool {
         match self.until {
             Until::BeforeAnotherCame => true,
@@ -102,7 +108,7 @@ mod tests {
         lease.asked(at(1300), 2);
         lease.answered(1, false);
         assert!(lease.holds(at(1599)) && !lease.holds(at(1600)));
-        // The answer waited while the process stood still.
+        // The reply was delayed while the process was paused.
         lease.answered(2, false);
         assert!(lease.holds(at(1899)) && !lease.holds(at(5000)));
         lease.answered(2, false);

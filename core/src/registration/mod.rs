@@ -1,8 +1,9 @@
-//! A broker's membership in its cluster: it registers with the controller, sends heartbeats, and leaves in good order.
+//! A broker's membership in its cluster: registration with the controller, heartbeats, and controlled shutdown.
 //!
-//! Each process has one such machine. It decides which request goes to the controller next, and what the answer means.
-//! Requests and answers can be lost or late. So the machine asks again, and it believes an answer only if that belongs
-//! to this process and to a request that still waits.
+//! Each process runs one [`BrokerLifecycle`] machine. The machine decides which request to send to the
+//! controller next, and interprets the replies. Requests and replies can be lost or delayed, so the machine
+//! retries, and accepts a reply only if it matches this incarnation and a request that is still in flight. The
+//! diagram shows the main transitions of [`RegistrationState`]:
 //!
 //! ```text
 //!            Registered            heartbeat: not fenced          wants shutdown
@@ -13,11 +14,12 @@
 //!
 //! A fenced broker is registered, but leads no partition and is in no ISR.
 //!
-//! The machine also carries what partitions need from the controller: changes of the ISR and of pointers, in batches and one batch at
-//! a time; blocks of producer ids; and reports of failed logs, until the controller confirms them.
+//! The machine also sends the requests that partitions need. ISR changes and manifest pointer proposals go in
+//! batches, with one batch of each kind in flight. The machine requests blocks of producer ids, and repeats
+//! reports of failed logs until the controller confirms them.
 //!
-//! It does not decide who leads. The controller does that, in [`crate::metadata`]. It reads no metadata and sends
-//! nothing itself.
+//! The machine does not elect leaders: the controller does that, in [`crate::metadata`]. It reads no metadata,
+//! and the shell sends its requests.
 
 mod asks;
 pub mod desk;
@@ -42,17 +44,18 @@ pub use incarnation::incarnation;
 pub(crate) use incarnation::remembered_by;
 use std::time::Duration;
 
-/// How often and how long.
+/// The intervals and timeouts of a broker's registration and heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LifecycleConfig {
-    /// `broker.heartbeat.interval.ms`
+    /// `broker.heartbeat.interval.ms`: the time between two heartbeats to the controller.
     pub heartbeat_interval: Duration,
-    /// How long an answer is waited for before a request is made again.
+    /// How long the broker waits for the controller's reply before it sends the request again.
     pub request_timeout: Duration,
-    /// The pause after a refusal.
+    /// The delay before a request is retried after the controller rejected it.
     pub retry_pause: Duration,
-    /// How long a heartbeat that is answered well makes sure that nobody else leads in this broker's place. No longer than
-    /// the shortest time after which a controller fences a broker that it heard.
+    /// How long after it was sent an accepted heartbeat guarantees that no other broker has taken over this
+    /// broker's partitions. Must not exceed the shortest time between a heartbeat and the controller fencing
+    /// that broker.
     pub lease: Duration,
 }
 
@@ -67,86 +70,100 @@ impl Default for LifecycleConfig {
     }
 }
 
-/// Everything that happens to a broker's registration.
+/// An event that the [`BrokerLifecycle`] machine handles.
 #[derive(Debug)]
 pub enum Input {
-    /// The active controller is this node, or none is known.
+    /// The node id of the active controller, or `None` if no controller is known.
     Controller(Option<BrokerId>),
-    /// The controller answered.
+    /// A reply from the controller arrived.
     Reply(BrokerReply),
-    /// The metadata are applied up to there.
+    /// The broker has applied the metadata log up to this offset.
     Applied(Offset),
-    /// Answers [`Effect::Registered`]: the next process on this disk will know that this one held that epoch. Also said
-    /// where it could not be written; then a stop of this process counts as unclean.
+    /// The reply to [`LifecycleEffect::Registered`]: the broker epoch is on disk, where the next process will
+    /// find it. The shell also sends this input if the write failed, and this process's shutdown then counts as
+    /// unclean.
     Remembered(BrokerEpoch),
-    /// A partition's leader wants another ISR. A newer wish takes the place of an older one.
+    /// A partition leader proposes a new ISR. The proposal replaces any unsent earlier proposal for that
+    /// partition.
     Alter(AlterPartition),
-    /// A partition's leader wants another pointer into the object store. It learns the outcome from the metadata.
+    /// A partition leader proposes a new manifest pointer for tiered storage. The leader learns the outcome
+    /// from the metadata.
     ProposePointer(PointerProposal),
-    /// A replica's log failed, or was made anew after that.
+    /// A local replica's log failed, or was recreated after a failure.
     Health {
         partition: TopicPartition,
-        /// Which of the two.
+        /// `true` if the log failed, and `false` if it was recreated.
         is_failed: bool,
     },
-    /// A replica of which that was said is here no more.
+    /// A replica whose health was reported is no longer on this broker.
     Removed(TopicPartition),
-    /// Whether the metadata may say that a replica's log failed: until then no controller is told, for one of a release
-    /// before could not read it. It may begin with `false`, which is what counts before anything is said.
+    /// Whether the cluster's metadata format can record failed logs. Health reports are withheld while this is
+    /// `false`, the initial value, because a controller of an earlier release could not decode them.
     TakesHealth(bool),
-    /// Producer ids run short.
+    /// The broker is running out of producer ids and needs another block.
     WantProducerIds,
-    /// The broker is to stop, and to lead nothing before.
+    /// Start a controlled shutdown: the broker hands over its leaderships before it stops.
     Shutdown,
 }
 
-/// Everything that it asks for.
+/// An action that the [`BrokerLifecycle`] machine requests from its shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send a request to the active controller.
     Send {
-        /// Who that is.
+        /// The node id of the active controller.
         to: BrokerId,
         request: BrokerRequest,
     },
-    /// The broker is registered under this epoch, which its requests carry from now on. It is to be remembered on the disk:
-    /// the broker asks to be let in only once [`Input::Remembered`] says that it is.
+    /// The broker is registered with this broker epoch, which its requests carry from now on. The shell must
+    /// persist the epoch, because the broker asks to be unfenced only after [`LifecycleInput::EpochPersisted`].
     Registered(BrokerEpoch),
-    /// Tell operators: where the broker stands.
+    /// The registration state has changed. The shell reports the new state to operators.
     Standing(Standing),
-    /// The controller has decided about a partition's ISR.
+    /// The controller has accepted or rejected a proposed ISR change.
     IsrAnswered {
-        /// What was wanted.
+        /// The ISR change that the partition leader proposed.
         item: AlterPartition,
-        /// What is committed now, or why nothing was done.
+        /// The partition's committed state after the change, or the reason why the controller rejected it.
         result: Result<AlteredPartition, AlterPartitionRefusal>,
     },
-    /// Producer ids, or none for now.
+    /// A newly allocated block of producer ids, or `None` if the controller has none to allocate.
     ProducerIds(Option<ProducerIdBlock>),
-    /// The broker leads nothing any more: the process may go.
+    /// The broker no longer leads any partition, so the process may exit.
     MayStop,
 }
 
-/// Where a broker stands with the controller.
+/// The state of a broker's registration with the controller.
+///
+/// Transitions:
+///
+/// - `Starting` and `Rejected` become `Fenced` when the controller accepts the registration. `Starting` becomes
+///   `Rejected` when it does not.
+/// - Heartbeat replies switch between `Fenced` and `Active`. A stale broker epoch returns both to `Starting`,
+///   and a removed registration leads to `Unregistered`.
+/// - A shutdown leads to `Stopping`, and then to `Stopped` when the controller allows it. A broker without a
+///   registration becomes `Stopped` immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Not registered yet.
+    /// The broker is not registered yet.
     Starting,
-    /// The controller refuses to register it for now.
+    /// The controller rejected the registration for the given reason. The broker keeps retrying.
     Refused(BrokerRefusal),
-    /// Registered, and leads nothing: it has to catch up with the metadata, or was silent for too long.
+    /// The broker is registered but leads no partition, because it is catching up with the metadata or has
+    /// missed its heartbeats.
     Fenced,
-    /// It may lead and be in an ISR.
+    /// The broker is unfenced: it may lead partitions and join ISRs.
     Active,
-    /// It hands over what it leads.
+    /// The broker is in controlled shutdown and is handing over its leaderships.
     Stopping,
-    /// It leads nothing and may go.
+    /// The broker leads no partition any more, and the process may exit.
     Stopped,
-    /// An operator has taken it out of the cluster. Only a new process joins again.
+    /// An operator has unregistered the broker. Only a new process can register again.
     Unregistered,
 }
 
-/// See the [module](self).
+/// The state machine that registers a broker with the controller, sends its heartbeats, and relays its
+/// partitions' requests. See the [module](self).
 #[derive(Debug)]
 pub struct BrokerLifecycle {
     incarnation: [u8; 16],
@@ -156,15 +173,16 @@ pub struct BrokerLifecycle {
     applied: Offset,
     standing: Standing,
     epoch: Option<BrokerEpoch>,
-    /// The epoch that the next process will know of.
+    /// The latest broker epoch that is persisted in the data directory, where the next process will find it.
     remembered: Option<BrokerEpoch>,
     wants_shutdown: bool,
     correlation: u64,
-    /// The registration that waits for its answer.
+    /// The correlation id of the registration request in flight, if any.
     registering: Option<u64>,
-    /// Heartbeats behind the first and up to the second may be answered.
+    /// The correlation ids for which a heartbeat reply is still accepted: above the first value, up to and
+    /// including the second.
     heartbeats: (u64, u64),
-    /// When a registration or a heartbeat is due.
+    /// The time at which the next registration request or heartbeat is due.
     speak_at: Option<Instant>,
     lease: Lease,
     alterations: Alterations<AlterPartition>,
@@ -174,7 +192,7 @@ pub struct BrokerLifecycle {
 }
 
 impl BrokerLifecycle {
-    /// The life of a process that has just begun.
+    /// Creates the machine for a newly started process that is not registered yet.
     pub fn new(incarnation: [u8; 16], announced: RegisterBroker, config: LifecycleConfig) -> Self {
         Self {
             incarnation,
@@ -198,7 +216,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// The same for the only node of a cluster, which registered itself and remembered that before it started.
+    /// Creates the machine in the `Active` state for the only node of a cluster, which has registered itself
+    /// and persisted `epoch` before startup.
     pub fn registered(
         incarnation: [u8; 16],
         announced: RegisterBroker,
@@ -214,19 +233,22 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Where the broker stands.
+    /// Returns the current registration state.
     pub const fn standing(&self) -> Standing {
         self.standing
     }
 
-    /// The epoch of its registration.
+    /// Returns the broker epoch of the current registration, or `None` if the broker is not registered.
     pub const fn epoch(&self) -> Option<BrokerEpoch> {
         self.epoch
     }
 
-    /// Whether nobody can have been elected in this broker's place because it was silent. What it tells as a leader
-    /// without asking its followers is to be told only then: it may have slept, and others gone on without it (O20, O3).
-    /// Nor while it stops: the controller gives what it leads to others, who may have begun before it hears of them.
+    /// Returns whether the broker's lease is valid, so that missed heartbeats cannot have caused the election
+    /// of other leaders for its partitions.
+    ///
+    /// A leader may serve a result without consulting its followers only under the lease, because the process
+    /// may have been paused while other leaders took over (O20, O3). A stopping broker has no lease: the
+    /// controller is moving its leaderships, and the new leaders may start before this broker learns of them.
     pub fn holds_lease(&self, now: Instant) -> bool {
         !self.is_stopping() && self.lease.holds(now)
     }
@@ -239,7 +261,8 @@ impl BrokerLifecycle {
         Some(self.correlation)
     }
 
-    /// Registers, or says that the broker lives.
+    /// Sends a registration request if the broker has no epoch, and otherwise a heartbeat. Also schedules the
+    /// next one.
     fn speak(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         if matches!(self.standing, Standing::Unregistered | Standing::Stopped) || self.controller.is_none() {
             self.speak_at = None;
@@ -252,7 +275,8 @@ impl BrokerLifecycle {
                 self.speak_at = Some(now + self.config.request_timeout);
             }
             Some(broker_epoch) => {
-                // Before the heartbeat that may let the broker in: it is not to be elected where its log failed.
+                // Report failed logs before the heartbeat that may unfence the broker, so that it is not
+                // elected for those partitions.
                 self.tell_health(now, broker_epoch, out);
                 let heartbeat = BrokerHeartbeat {
                     broker_epoch,
@@ -269,9 +293,11 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Whether the next process on this disk will know of this registration. If one that was let in dies before, it counts
-    /// as one that stopped uncleanly, although it lost nothing: it would leave ISR and ELR, and who did lose something
-    /// may be the last one left (PR-06).
+    /// Returns whether `epoch` is persisted, so that the next process on this disk will know this registration.
+    ///
+    /// The broker must stay fenced until then. If an unfenced process exited earlier, its shutdown would count
+    /// as unclean although it lost nothing. It would leave the ISR and ELR, and the last remaining replica
+    /// might be one that did lose records (PR-06).
     fn is_remembered(&self, epoch: BrokerEpoch) -> bool {
         guard!(LetInOnceRemembered, self.remembered == Some(epoch))
     }
@@ -292,7 +318,7 @@ impl BrokerLifecycle {
             return;
         }
         self.controller = controller;
-        // What the one before was asked, this one has not heard.
+        // The new controller has not received the requests that were sent to the previous one.
         self.registering = None;
         self.heartbeats.0 = self.correlation;
         self.alterations.take_back();
@@ -303,7 +329,8 @@ impl BrokerLifecycle {
         self.ask(now, out);
     }
 
-    /// Sends what partitions want, as far as nothing of the kind is out.
+    /// Sends the pending ISR proposals, pointer proposals, health reports and producer id request, skipping
+    /// each kind that has a request in flight or is backing off.
     fn ask(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         let Some(broker_epoch) = self.epoch.filter(|_| self.controller.is_some()) else { return };
         let until = now + self.config.request_timeout;
@@ -371,7 +398,7 @@ impl BrokerLifecycle {
                 self.speak(now, out);
             }
             BrokerReplyBody::Refused(why) => {
-                // Another process may hold the id for as long as its session lasts.
+                // Another process may hold this broker id until its session expires.
                 self.speak_at = Some(now + self.config.heartbeat_interval);
                 self.set_standing(Standing::Refused(why), out);
             }
@@ -409,10 +436,11 @@ impl BrokerLifecycle {
         }
     }
 
-    /// The controller knows this broker no more as it was.
+    /// Handles the controller's rejection of a request that carried the broker epoch. A stale epoch restarts
+    /// the registration, and a removed registration is final.
     fn epoch_refused(&mut self, now: Instant, why: BrokerRefusal, out: &mut Outbox<Effect>) {
         if self.is_stopping() {
-            // Whoever leads instead, it is not this process.
+            // A rejected process leads no partition, so the shutdown can complete.
             if self.standing != Standing::Stopped {
                 self.set_standing(Standing::Stopped, out);
                 out.push(Effect::MayStop);
@@ -423,7 +451,7 @@ impl BrokerLifecycle {
             BrokerRefusal::StaleBrokerEpoch => {
                 self.epoch = None;
                 self.lease.end();
-                // What was asked under that epoch is answered to nobody.
+                // Ignore replies to the requests that were sent with the stale epoch.
                 self.heartbeats.0 = self.correlation;
                 self.alterations.take_back();
                 self.pointers.take_back();
@@ -511,7 +539,8 @@ impl BrokerLifecycle {
         let before = self.applied;
         self.applied = before.max(offset);
         let Some(epoch) = self.epoch else { return };
-        // Do not wait for the next heartbeat with the news that lets the broker in.
+        // Report immediately, not at the next heartbeat interval, the progress that lets the controller unfence
+        // the broker.
         let has_caught_up = before.0 < epoch.0 && self.applied.0 >= epoch.0;
         if (self.standing == Standing::Fenced && has_caught_up) || self.standing == Standing::Stopping {
             self.speak(now, out);
@@ -592,7 +621,7 @@ impl Machine for BrokerLifecycle {
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        // Without a controller nothing can be sent; its coming is an input.
+        // Nothing can be sent without a controller, and a new controller arrives as an input.
         self.controller?;
         let asks = self.epoch.and_then(|_| {
             let health = self.health.next_timeout();
@@ -610,12 +639,12 @@ impl Machine for BrokerLifecycle {
     fn assert_invariants(&self) {
         assert!(self.heartbeats.0 <= self.correlation && self.heartbeats.1 <= self.correlation);
         let is_in = matches!(self.standing, Standing::Fenced | Standing::Active | Standing::Stopping);
-        assert!(!is_in || self.epoch.is_some(), "who stands in the cluster is registered");
+        assert!(!is_in || self.epoch.is_some(), "a fenced, active or stopping broker has an epoch");
         assert!(
             self.controller.is_none()
                 || self.speak_at.is_some()
                 || matches!(self.standing, Standing::Stopped | Standing::Unregistered),
-            "a broker that lives says so"
+            "a running broker has a registration or heartbeat scheduled"
         );
         self.alterations.assert_invariants();
         self.pointers.assert_invariants();

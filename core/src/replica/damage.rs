@@ -1,55 +1,55 @@
-//! Damaged records: what a replica does whose log no longer holds what was written to it.
+//! Handles records that are corrupt or unreadable in a replica's log. After the shell reports a damaged range:
 //!
-//! ```text
-//!  Damaged{first, next} ──▶ another replica can take over? ── yes ──▶ Offline(Damaged): it is reported and fetched anew
-//!                                      └── no ──▶ the replica goes on; whoever reads in the gap is told so
-//! ```
+//! - If another replica can take over, this replica becomes `Offline(Damaged)`. The failure is reported, and
+//!   the log is replicated again.
+//! - Otherwise the replica stays online, and reads inside the damaged range fail with `CORRUPT_MESSAGE`.
 //!
-//! The last complete replica stays, because its log may hold all that is left. It serves the records before and behind
-//! the damage and takes new ones. It gives way as soon as another replica is in sync.
+//! The last complete replica stays online because its log may hold the only remaining copy. It serves the
+//! records before and after the damage, and accepts new records. It goes offline as soon as another replica is
+//! in sync.
 //!
-//! Which bytes are damaged the shell finds out when it reads them: here are offsets only.
+//! The shell detects the damaged bytes when it reads them. This module deals only in offsets.
 
 use super::{Effect, FetchBounds, Offline, Replica, Role};
 use crate::error_code::ErrorCode;
 use crate::ids::Offset;
 use crate::machine::Outbox;
 
-/// Offsets whose records are damaged. Sorted; none touches another.
+/// The offset ranges of a log whose records are damaged. The ranges are sorted, and neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostOffsets(Vec<LostRange>);
 
-/// A stretch of offsets whose records cannot be read.
+/// A range of offsets whose records are corrupt or unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostRange {
     /// The first lost offset.
     pub first: Offset,
-    /// The offset behind the last lost one.
+    /// The offset after the last lost record.
     pub next: Offset,
 }
 
 impl LostOffsets {
-    /// Whether nothing is lost.
+    /// Returns whether no offsets are lost.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The ranges, in order.
+    /// Returns the lost ranges in ascending order.
     pub fn ranges(&self) -> &[LostRange] {
         &self.0
     }
 
-    /// The range that holds an offset.
+    /// Returns the lost range that contains `offset`, if any.
     pub fn range_with(&self, offset: Offset) -> Option<LostRange> {
         self.0.iter().copied().find(|range| range.first <= offset && offset < range.next)
     }
 
-    /// Where the first range behind `offset` begins.
+    /// Returns the first offset of the next lost range that starts after `offset`.
     fn begins_behind(&self, offset: Offset) -> Option<Offset> {
         self.0.iter().map(|range| range.first).find(|first| *first > offset)
     }
 
-    /// Adds a range; what it touches becomes one with it.
+    /// Adds a lost range, merging it with all overlapping and adjacent ranges.
     fn add(&mut self, LostRange { mut first, mut next }: LostRange) {
         self.0.retain(|known| {
             let is_apart = known.next < first || known.first > next;
@@ -62,31 +62,33 @@ impl LostOffsets {
         self.0.insert(at, LostRange { first, next });
     }
 
-    /// The log lies between these ends now.
+    /// Drops the lost ranges that lie entirely outside the log's current offsets, `start..end`.
     fn keep(&mut self, start: Offset, end: Offset) {
         self.0.retain(|range| range.next > start && range.first < end);
     }
 
     fn assert_invariants(&self) {
-        assert!(self.0.iter().all(|range| range.first < range.next), "a lost range has offsets");
-        assert!(self.0.is_sorted_by(|a, b| a.next < b.first), "lost ranges are in order and apart");
+        assert!(self.0.iter().all(|range| range.first < range.next), "a lost range is not empty");
+        assert!(self.0.is_sorted_by(|a, b| a.next < b.first), "lost ranges are sorted and not adjacent");
     }
 }
 
 impl Replica {
-    /// The offsets whose records are lost here, and that no other replica could bring back so far.
+    /// Returns the offsets whose records are damaged in this log and have not been restored from another
+    /// replica.
     pub const fn lost(&self) -> &LostOffsets {
         &self.lost
     }
 
-    /// Takes note of damaged records. What to do about them is decided behind every input: see [`Replica::give_way`].
+    /// Records a range of damaged offsets. [`Replica::go_offline_if_replaceable`], which runs after every
+    /// input, decides how to react.
     pub(super) fn damaged(&mut self, range: LostRange) {
         if !self.has_ended() && range.first < range.next {
             self.lost.add(range);
         }
     }
 
-    /// Ends this replica if its records are damaged and another one has them all.
+    /// Takes this replica offline if its log has damaged records and another replica can supply them.
     pub(super) fn give_way(&mut self, out: &mut Outbox<Effect>) {
         self.lost.keep(self.log.local_start, self.log.end);
         if self.lost.is_empty() {
@@ -102,7 +104,8 @@ impl Replica {
         }
     }
 
-    /// What of these bounds can be read from `offset` on: nothing in a gap, and nothing beyond the next one.
+    /// Limits the `bounds` of a read from `offset` so that the read stops before the next damaged range. Fails
+    /// with `CorruptMessage` if `offset` itself is damaged.
     pub(super) fn around_damage(
         &self,
         offset: Offset,

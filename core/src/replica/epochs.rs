@@ -1,56 +1,60 @@
-//! The offset at which each leader epoch began. It follows from the log alone (KIP-101, KIP-279, KIP-320).
+//! The leader epoch index, which maps each leader epoch to its start offset. It can be rebuilt from the log
+//! alone (KIP-101, KIP-279, KIP-320).
 
 use crate::ids::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-/// One epoch's first offset.
+/// An entry of the leader epoch index: an epoch and its start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
     pub epoch: LeaderEpoch,
-    /// The offset of its first record, or where it would be.
+    /// The offset of the epoch's first record, or the offset that this record will have if the epoch has
+    /// written nothing yet.
     pub start: Offset,
 }
 
-/// The answer to "where does this epoch end": the largest epoch at or below the one asked, and its end.
+/// The result of an epoch end offset lookup: the largest epoch that does not exceed the requested one, and its
+/// end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochEnd {
-    /// The epoch found; [`LeaderEpoch::NONE`] if nothing is known.
+    /// The epoch that was found, or [`LeaderEpoch::NONE`] if the requested epoch is unknown.
     pub epoch: LeaderEpoch,
-    /// The offset behind its last record; −1 if nothing is known.
+    /// The offset after the epoch's last record, or −1 if the requested epoch is unknown.
     pub end: Offset,
 }
 
 impl EpochEnd {
-    /// "Nothing is known of that epoch."
+    /// The lookup result for an epoch that the log knows nothing about.
     pub(crate) const UNDEFINED: Self = Self { epoch: LeaderEpoch::NONE, end: Offset(-1) };
 }
 
-/// The epoch index: strictly rising in epoch; rising in offset, strictly but for the entry of an election
-/// behind which nothing was written yet.
+/// The start offset of each leader epoch in a log, like Kafka's leader epoch cache. Epochs and start offsets
+/// both increase strictly. The last epoch may have no records yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Epochs {
     entries: Vec<EpochStart>,
 }
 
 impl Epochs {
-    /// An index of an empty log.
+    /// Creates the index of an empty log.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// All entries, oldest first.
+    /// Returns all entries, oldest first.
     pub fn entries(&self) -> &[EpochStart] {
         &self.entries
     }
 
-    /// The newest epoch; [`LeaderEpoch::NONE`] of an empty index.
+    /// Returns the latest epoch, or [`LeaderEpoch::NONE`] if the index is empty.
     pub fn latest(&self) -> LeaderEpoch {
         self.entries.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch)
     }
 
-    /// Notes that `epoch` writes from `start` on; false, and nothing noted, if that contradicts the index.
+    /// Records that `epoch` writes from offset `start` on. Returns `false`, and changes nothing, if the epoch
+    /// or the offset is below the last entry's.
     ///
-    /// An election that wrote nothing leaves no trace: its entry goes when the next epoch starts at the same offset.
+    /// An epoch that wrote no records is replaced when the next epoch starts at the same offset.
     #[must_use]
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         let Some(last) = self.entries.last() else {
@@ -70,7 +74,8 @@ impl Epochs {
         true
     }
 
-    /// Where `asked` ends in a log that ends at `log_end`: the largest epoch at or below it, and its end offset.
+    /// Returns the largest epoch that does not exceed `requested`, and that epoch's end offset. The latest
+    /// epoch ends at `log_end`.
     pub(crate) fn end_offset_for(&self, asked: LeaderEpoch, log_end: Offset) -> EpochEnd {
         if asked == LeaderEpoch::NONE || asked > self.latest() {
             return EpochEnd::UNDEFINED;
@@ -82,28 +87,29 @@ impl Epochs {
         let end = self.entries[above].start;
         match above.checked_sub(1) {
             Some(floor) => EpochEnd { epoch: self.entries[floor].epoch, end },
-            // older than all that is kept: it ends, at the latest, where the oldest kept one begins
+            // The epoch is older than all entries, so it ends at the start of the oldest entry at the latest.
             None => EpochEnd { epoch: asked, end },
         }
     }
 
-    /// The epoch that wrote `offset`, if the index reaches back that far.
+    /// Returns the epoch that wrote `offset`, or `None` if the offset precedes the first entry.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         let above = self.entries.partition_point(|entry| entry.start <= offset);
         above.checked_sub(1).map(|at| self.entries[at].epoch)
     }
 
-    /// Forgets what lies at and behind the new log end.
+    /// Removes the epochs that start at or after the new log end offset.
     pub fn truncate_end(&mut self, log_end: Offset) {
         self.entries.retain(|entry| entry.start < log_end);
     }
 
-    /// Forgets everything: the log starts over.
+    /// Removes all entries, for a log that restarts empty.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// Forgets what lies before the new log start. The epoch of the log start itself begins there now.
+    /// Removes the epochs that end before the new log start offset. The epoch that contains that offset now
+    /// starts there.
     pub fn truncate_start(&mut self, log_start: Offset) {
         let above = self.entries.partition_point(|entry| entry.start <= log_start);
         if let Some(floor) = above.checked_sub(1) {
@@ -112,7 +118,7 @@ impl Epochs {
         }
     }
 
-    /// Puts the epochs that `older` has before `local_start` in front of those from there on. Nothing changes if the two
+    /// Replaces the entries before `local_start` with those of `older`. Changes nothing if the two indexes
     /// contradict each other.
     pub(super) fn prepend(&mut self, older: &Self, local_start: Offset) {
         let entries = older.entries.iter().copied().take_while(|entry| entry.start < local_start).collect();
@@ -124,11 +130,11 @@ impl Epochs {
         }
     }
 
-    /// Panics if the order is broken.
+    /// Panics unless both the epochs and the start offsets increase strictly.
     pub fn assert_invariants(&self) {
         for pair in self.entries.windows(2) {
-            assert!(pair[0].epoch < pair[1].epoch, "epochs rise: {pair:?}");
-            assert!(pair[0].start < pair[1].start, "epoch starts rise: {pair:?}");
+            assert!(pair[0].epoch < pair[1].epoch, "epochs increase: {pair:?}");
+            assert!(pair[0].start < pair[1].start, "epoch start offsets increase: {pair:?}");
         }
     }
 }
@@ -164,7 +170,7 @@ mod tests {
             (7, (7, 100)),
             (8, (-1, -1)),
         ] {
-            assert_eq!(end(&epochs, asked), want, "asked {asked}");
+            assert_eq!(end(&epochs, asked), want, "requested {asked}");
         }
         assert_eq!(end(&Epochs::new(), 0), (-1, -1));
     }
@@ -177,7 +183,7 @@ mod tests {
     #[test]
     fn contradictions_are_refused() {
         let mut epochs = index(&[(2, 10), (4, 20)]);
-        assert!(!epochs.assign(LeaderEpoch(3), Offset(30)), "an older epoch behind a newer");
+        assert!(!epochs.assign(LeaderEpoch(3), Offset(30)), "an older epoch after a newer one");
         assert!(!epochs.assign(LeaderEpoch(5), Offset(19)), "a newer epoch before an older one's start");
         assert_eq!(epochs, index(&[(2, 10), (4, 20)]));
     }
@@ -186,7 +192,7 @@ mod tests {
     fn truncation_cuts_both_ends() {
         let mut epochs = index(&[(2, 10), (4, 20), (7, 50)]);
         epochs.truncate_end(Offset(50));
-        assert_eq!(epochs, index(&[(2, 10), (4, 20)]), "an entry at the new end goes, too");
+        assert_eq!(epochs, index(&[(2, 10), (4, 20)]), "an entry at the new end is removed too");
         epochs.truncate_start(Offset(15));
         assert_eq!(epochs, index(&[(2, 15), (4, 20)]));
         epochs.truncate_start(Offset(25));

@@ -1,4 +1,4 @@
-//! The inputs, effects and replies of a replica.
+//! The inputs, effects and replies of the [`Replica`](super::Replica) state machine.
 
 use super::epochs::EpochEnd;
 use super::message::FetchPosition;
@@ -14,235 +14,252 @@ use crate::tier::{Border, Pointer};
 use crate::time::Timestamp;
 use std::sync::Arc;
 
-/// When a produce request is answered.
+/// The acknowledgement level of a produce request, which determines when the replica replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Once the leader has appended (0 and 1; for 0 the shell drops the answer).
+    /// Reply once the leader has appended the batch (`acks=0` and `acks=1`). For `acks=0`, the shell discards
+    /// the reply.
     Leader,
-    /// Once every in-sync replica has it (−1, `all`).
+    /// Reply once every in-sync replica has the batch (`acks=-1`, or `all`).
     All,
 }
 
-/// Everything that happens to a replica.
+/// An event that the [`Replica`](super::Replica) state machine handles.
 #[derive(Debug)]
 pub enum Input {
-    /// The controller made this replica the leader, or changed the ISR of the leader it is.
+    /// The controller made this replica the leader, or changed the ISR of the partition that it already leads.
     Lead(Leadership),
-    /// The controller made another broker the leader.
+    /// The controller made another broker the leader, or left the partition without a leader.
     Follow {
-        /// The new leader; none while there is no one to lead.
+        /// The new leader, or `None` while the partition has no leader.
         leader: Option<BrokerId>,
         leader_epoch: LeaderEpoch,
-        /// The registration that says so.
+        /// The partition epoch of the metadata that names this leader.
         partition_epoch: PartitionEpoch,
     },
-    /// A client, or a coordinator in this cell, wants a batch appended.
+    /// A client, or a coordinator in the same cell, requests the append of a batch.
     Produce {
-        /// Who is to be answered.
+        /// Identifies the requester in the [`ReplicaEffect::Reply`].
         token: Token,
-        /// What is to be appended.
+        /// The validated batch to append.
         batch: ValidBatch,
-        /// When the answer is due.
+        /// The acknowledgement level, which determines when the replica replies.
         acks: Acks,
-        /// Append only in this leader epoch (coordinators: the one their state was loaded under).
+        /// If set, the append fails unless this is the current leader epoch. A coordinator passes the epoch in
+        /// which it loaded its state.
         leader_epoch: Option<LeaderEpoch>,
     },
-    /// The log holds everything before `through`; the appends were done in the order asked.
+    /// The shell has appended all batches below `through`, in the order requested.
     Appended {
-        /// The log's end.
+        /// The new log end offset.
         through: Offset,
     },
-    /// An append failed; what the log holds behind its last good end is unknown.
+    /// An append failed. The log's contents after the last confirmed end offset are unknown.
     AppendFailed,
-    /// Everything before `through` would survive a power cut.
+    /// A flush has completed: all records below `through` would survive a power loss.
     Flushed {
-        /// An end that was asked for or noted when the flush began.
+        /// The exclusive end of the flushed records: the requested offset, or the log end when the flush
+        /// started.
         through: Offset,
     },
-    /// A flush failed. The pages may be gone although a second flush would succeed, so there is none (ST-01).
+    /// A flush failed. It is never retried, because the kernel may have dropped the dirty pages and would then
+    /// report success (ST-01).
     FlushFailed,
-    /// Records of the log are found damaged: what lies there is not what was written, or cannot be read.
+    /// The shell found that this range of records is corrupt or unreadable.
     Damaged(LostRange),
-    /// A follower has fetched: it holds everything before its position. Counts only if [`Replica::follower_bounds`]
-    /// finds the position good.
+    /// A follower has fetched, which acknowledges the records before its position. The fetch counts only if
+    /// [`Replica::follower_bounds`] accepts the position.
     ///
     /// [`Replica::follower_bounds`]: super::Replica::follower_bounds
     FollowerFetched(FollowerFetch),
-    /// The controller answered [`Effect::ProposeIsr`].
+    /// The controller replied to a [`ReplicaEffect::ProposeIsr`].
     IsrAnswered {
-        /// The leader epoch of the proposal.
+        /// The leader epoch in which the ISR was proposed.
         leader_epoch: LeaderEpoch,
-        /// The registration that the proposal was to follow.
+        /// The partition epoch on which the ISR proposal was based.
         proposed_at: PartitionEpoch,
-        /// The ISR that was proposed, each member with the life that was meant.
+        /// The proposed ISR, with the broker epoch that the request named for each member.
         proposed: Vec<IsrMember>,
-        /// What is committed now, or why nothing was changed.
+        /// The partition's committed state after the change, or the reason why the controller rejected it.
         answer: Result<IsrAccepted, IsrRefusal>,
     },
-    /// The leader answered this follower's fetch.
+    /// The leader replied to this follower's fetch.
     Replicate(Replicated),
-    /// A mirror changes the log of this leader.
+    /// A mirror requests a change to this leader's log, to match the source cluster.
     Copy(Copied),
-    /// The log was cut, as [`Effect::Truncate`] or [`Effect::StartOver`] asked. Flushes noted before the cut say
-    /// nothing and are not told.
+    /// The shell has completed a [`ReplicaEffect::Truncate`] or [`ReplicaEffect::ResetLog`]. Flushes that
+    /// started before the truncation are meaningless, and the shell does not report them.
     Truncated {
-        /// The log's end now: what was asked, or the beginning of the batch that held it.
+        /// The new log end offset: the requested offset, or the base offset of the batch that contained it.
         end: Offset,
-        /// The producer state of what is left; none if [`Effect::Truncate`] asked for none.
+        /// The producer state rebuilt from the remaining log, or `None` if [`ReplicaEffect::Truncate`] did not
+        /// request a rebuild.
         producers: Option<Producers>,
     },
-    /// Delete all records before an offset (KIP-107); −1 means up to the high watermark.
+    /// Delete all records before an offset (KIP-107).
     DeleteRecords {
-        /// Who is to be answered.
+        /// Identifies the requester in the [`ReplicaEffect::Reply`].
         token: Token,
-        /// The first offset that stays.
+        /// The first offset to retain, or −1 for the high watermark.
         before: Offset,
     },
-    /// Retention chose a new log start; see [`crate::retention`]. A follower ignores it.
+    /// Retention has chosen a new log start offset; see [`crate::retention`]. A follower ignores this input.
     Retain {
-        /// The first offset that stays.
+        /// The first offset to retain.
         log_start: Offset,
     },
-    /// The log start of an earlier [`Effect::AdvanceLogStart`] would survive a crash.
+    /// The shell has persisted the log start offset of an earlier [`ReplicaEffect::AdvanceLogStart`].
     LogStartKept {
-        /// It, or one that is larger.
+        /// The persisted log start offset, which may exceed the requested one.
         through: Offset,
     },
-    /// Wake `token` once a follower has something to be told. One-shot.
+    /// Register a one-shot watch for a follower's fetch, which fires when the log end or the high watermark
+    /// advances.
     WatchReplica {
-        /// Who is to be woken.
+        /// Identifies the watcher in the [`ReplicaEffect::Wake`].
         token: Token,
-        /// Woken once the log's end is above it.
+        /// The watch fires once the log end offset exceeds this offset.
         end_beyond: Offset,
-        /// Or once the high watermark is above it.
+        /// The watch also fires once the high watermark exceeds this offset.
         high_watermark_beyond: Offset,
     },
-    /// Wake `token` once there is something to read beyond an offset. One-shot.
+    /// Register a one-shot watch for a consumer's fetch, which fires when records beyond an offset become
+    /// readable.
     Watch {
-        /// Who is to be woken.
+        /// Identifies the watcher in the [`ReplicaEffect::Wake`].
         token: Token,
-        /// The fetch position: woken once the readable end is above it.
+        /// The fetch position. The watch fires once the readable end of the log exceeds it.
         beyond: Offset,
-        /// Which end counts.
+        /// Selects the readable end of the log: the high watermark or the last stable offset.
         isolation: Isolation,
     },
-    /// The metadata have this pointer into the object store. It comes before the role of the same metadata.
+    /// The partition's current manifest pointer in the metadata. The shell sends this input before the role
+    /// change from the same metadata image.
     Pointer(Pointer),
-    /// The border of a committed list, which the file beside the log has by now.
+    /// The producer snapshot of a committed manifest. The shell has already written it to the file next to the
+    /// log.
     Border(Arc<Border>),
-    /// Local retention lets uploaded segments go. The log's start stays where it is.
+    /// Local retention allows the deletion of segments that are already uploaded. The log start offset does not
+    /// change.
     DeleteLocal {
-        /// The first offset that stays on the disk.
+        /// The first offset to retain on the local disk.
         before: Offset,
     },
-    /// The epochs of the backup, for a replica that waits to lead. It cuts off what it has of another history.
+    /// The leader epochs of the backup, for an elected replica that must catch up before it leads. The replica
+    /// truncates any records that diverge from the backup.
     BackupEpochs(super::Epochs),
-    /// Batches of a backup, for a replica that waits to lead.
+    /// Batches downloaded from the backup, for an elected replica that must catch up before it leads.
     Downloaded {
-        /// Whole batches in order. Those that the log has already are left out.
+        /// Complete batches in offset order. The replica skips the batches that its log already contains.
         batches: Vec<StampedBatch>,
-        /// Whether the store has no more.
+        /// Whether these are the last batches in the object store.
         is_last: bool,
     },
-    /// Wake `token` at the next [`Input::StoreAnswered`], or when the role or the log start changes. One-shot.
+    /// Register a one-shot watch that fires at the next [`ReplicaInput::ColdReadReady`], or when the role or
+    /// the log start changes.
     WatchStore {
-        /// Who is to be woken.
+        /// Identifies the watcher in the [`ReplicaEffect::Wake`].
         token: Token,
     },
-    /// A cold read of this partition can go on.
+    /// The object store has responded, so a waiting cold read of this partition can continue.
     StoreAnswered,
-    /// Whoever waits under this token has gone, or timed out.
+    /// The requester with this token has disconnected or timed out, so the replica drops its pending request or
+    /// watch.
     Forget {
-        /// The token of a produce, a deletion or a watch.
+        /// The token of the produce request, deletion or watch to drop.
         token: Token,
     },
-    /// Compaction found no records of the transactions whose markers have these offsets.
+    /// Compaction found no remaining records of the aborted transactions whose markers have these offsets, so
+    /// they can leave the aborted transaction index.
     Cleaned(SortedSet<Offset>),
     /// The topic's configuration changed.
     Configure(Settings),
-    /// Which replicas' brokers are fenced or about to stop now, as far as is committed.
+    /// The replicas whose brokers are currently fenced or shutting down, according to the committed metadata.
     Inactive(Vec<BrokerId>),
-    /// The topic was deleted, or the partition moved away. Nothing comes after this.
+    /// The topic was deleted, or the partition was moved off this broker. This is the replica's last input.
     Delete,
 }
 
-/// What the controller says about a partition that this broker leads.
+/// The controller's state for a partition that this broker leads: its epochs, replicas, ISR and ELR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// The epoch of this leadership.
+    /// The leader epoch in which this broker leads the partition.
     pub leader_epoch: LeaderEpoch,
-    /// The registration that says so.
+    /// The partition epoch of this version of the partition's metadata.
     pub partition_epoch: PartitionEpoch,
-    /// All replicas.
+    /// All replicas assigned to the partition.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync, this broker among them.
+    /// The in-sync replicas, including this broker.
     pub isr: Vec<BrokerId>,
-    /// Those outside of the ISR whom the controller may elect nevertheless (KIP-966).
+    /// The eligible leader replicas: replicas outside the ISR that the controller may still elect (KIP-966).
     pub elr: Vec<BrokerId>,
 }
 
-/// A follower's fetch, as its leader sees it.
+/// A follower's fetch of one partition, as the leader receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
-    /// Who fetched.
+    /// The id of the broker that sent the fetch.
     pub broker: BrokerId,
-    /// The life of the broker that fetched.
+    /// The broker epoch of the fetching broker, which identifies its incarnation.
     pub broker_epoch: BrokerEpoch,
-    /// Where it stands.
+    /// The follower's position in the partition's log.
     pub position: FetchPosition,
 }
 
-/// What a leader answered to a follower's fetch.
+/// The leader's reply to a follower's fetch of one partition, together with the position that was fetched.
 #[derive(Clone, Debug)]
 pub struct Replicated {
-    /// Who answered.
+    /// The broker that sent the reply.
     pub leader: BrokerId,
-    /// The epoch that the fetch named.
+    /// The leader epoch that the follower sent in the fetch.
     pub leader_epoch: LeaderEpoch,
-    /// The offset that the fetch named.
+    /// The offset that the follower fetched from.
     pub offset: Offset,
-    /// The epoch of the last batch that the fetch named.
+    /// The epoch of the follower's last batch, as sent in the fetch.
     pub last_epoch: LeaderEpoch,
-    /// The answer.
+    /// The records, or the reason why the leader sent none.
     pub outcome: ReplicatedOutcome,
 }
 
-/// The answer itself, its batches checked ([`crate::batch::replicated`]).
+/// The outcome of a follower's fetch of one partition. Any batches have been validated by
+/// [`crate::batch::replicated`].
 #[derive(Clone, Debug)]
 pub enum ReplicatedOutcome {
-    /// What follows in the leader's log.
+    /// The fetch succeeded, and returned the next batches of the leader's log.
     Data {
         /// The leader's high watermark.
         high_watermark: Offset,
-        /// The leader's log start.
+        /// The leader's log start offset.
         log_start: Offset,
-        /// Whole batches in order; none if there is nothing new but the offsets.
+        /// Complete batches in offset order. Empty if only the high watermark or the log start has changed.
         batches: Vec<StampedBatch>,
     },
-    /// The logs part ways: the largest epoch not above this log's last, and where the leader's copy of it ends.
+    /// The follower's log diverges from the leader's. Holds the leader's largest epoch that does not exceed the
+    /// follower's last epoch, and its end offset on the leader.
     Diverging(EpochEnd),
-    /// The position lies outside the leader's log, which had these ends.
+    /// The fetch offset lies outside the leader's log.
     OutOfRange {
-        /// The leader's log start.
+        /// The leader's log start offset.
         log_start: Offset,
-        /// The leader's log end.
+        /// The leader's log end offset.
         log_end: Offset,
     },
-    /// Only the object store has the position.
+    /// The records at the fetch offset are no longer on the leader's disk, only in the object store.
     InStore,
 }
 
 /// One member of a proposed ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IsrMember {
-    /// Who.
+    /// The id of the member's broker.
     pub broker: BrokerId,
-    /// The life in which it proved to be in sync; none of the leader itself and of a committed member that has not
-    /// fetched in this epoch, for whom the registration that the metadata know is meant.
+    /// The broker epoch with which the member proved to be in sync. `None` for the leader itself and for a
+    /// committed member that has not fetched in this leader epoch; the request then uses the broker epoch from
+    /// the metadata.
     pub broker_epoch: Option<BrokerEpoch>,
 }
 
-/// A partition's registration after an accepted proposal.
+/// A partition's epochs and ISR after the controller accepted an ISR proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrAccepted {
     pub leader_epoch: LeaderEpoch,
@@ -250,113 +267,120 @@ pub struct IsrAccepted {
     pub isr: Vec<BrokerId>,
 }
 
-/// Why a proposal changed nothing.
+/// The reason why the controller did not apply an ISR proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsrRefusal {
-    /// The registration is newer than the proposal knew (or the partition is gone): it will be told.
+    /// The proposal was based on outdated partition state, or the partition no longer exists. A metadata update
+    /// will bring the current state.
     Stale,
-    /// A new member is fenced, stopping, or has restarted since: the proposal is void.
+    /// A new member is fenced, is shutting down, or has restarted since it caught up. The leader must discard
+    /// the proposal.
     Ineligible,
-    /// The controller could not say; ask again.
+    /// The controller could not decide on the proposal, so the leader should send it again.
     Retry,
 }
 
-/// Why a log is cut.
+/// The reason why a replica truncates or resets its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CutReason {
-    /// The leader's log parts from this one there.
+    /// The local log diverges from the leader's log at the truncation offset.
     Diverged {
-        /// The largest epoch that both may share.
+        /// The largest leader epoch that both logs may have in common.
         epoch: LeaderEpoch,
     },
-    /// The leader's log begins behind this one's end.
+    /// The leader's log starts after the end of the local log.
     BehindLogStart,
-    /// The leader's log ends before this one begins.
+    /// The leader's log ends before the start of the local log.
     BeyondLogEnd,
-    /// The leader's first batch begins before this empty log does.
+    /// The local log is empty, and its start offset falls inside the leader's first batch.
     WithinBatch,
-    /// The object store has records that this log lacks, or other ones.
+    /// The object store has records that the local log lacks, or that differ from the local ones.
     BehindStore,
-    /// The log of a mirror's source begins behind this one's end.
+    /// The log in a mirror's source cluster starts after the end of the local log.
     SourceStartsLater,
-    /// The operator has ordered a mirror's copy to be cut.
+    /// An operator has requested the truncation of a mirror's copy (`highwater mirror resume --truncate`).
     Ordered,
 }
 
-/// Everything a replica asks for.
+/// An action that the [`Replica`](super::Replica) state machine requests from its shell.
 #[derive(Debug)]
 pub enum Effect {
-    /// Storage: append, then say [`Input::Appended`] or [`Input::AppendFailed`].
+    /// Append the batch to the log, then report [`ReplicaInput::Appended`] or [`ReplicaInput::AppendFailed`].
     Append(StampedBatch),
-    /// Storage: note the log start durably soon, then say [`Input::LogStartKept`]; segments wholly before it may go. The
-    /// disk of a tiered log may start later already, and then stays as it is.
+    /// Persist the new log start offset soon, then report [`ReplicaInput::LogStartPersisted`]. Segments
+    /// entirely below that offset may be deleted. If the local part of a tiered log already starts later, it
+    /// stays unchanged.
     AdvanceLogStart {
-        /// The first offset that stays.
+        /// The new log start offset.
         to: Offset,
     },
-    /// Storage: cut the log so that it ends at `to` or at the beginning of the batch that holds it, durably, then say
-    /// [`Input::Truncated`].
+    /// Durably truncate the log to `to`, or to the base offset of the batch that contains `to`. Then report
+    /// [`ReplicaInput::Truncated`].
     Truncate {
-        /// The new end.
+        /// The requested log end offset.
         to: Offset,
-        /// Whether producers wrote into what is cut, so that their state is to be derived from the log again.
+        /// Whether the removed records affect the producer state, which the shell must then rebuild from the
+        /// remaining log.
         rebuilds_producers: bool,
-        /// Why.
+        /// The reason for the truncation.
         reason: CutReason,
     },
-    /// Storage: drop the whole log and let it go on, empty, at `at`; then say [`Input::Truncated`].
+    /// Delete all records and restart the empty log at offset `at`. Then report [`ReplicaInput::Truncated`].
     StartOver {
-        /// Start and end of the empty log.
+        /// The start offset and end offset of the new, empty log.
         at: Offset,
-        /// Why.
+        /// The reason for resetting the log.
         reason: CutReason,
     },
-    /// Ask the controller for another ISR, then say [`Input::IsrAnswered`]. Asked again if nothing is heard.
+    /// Propose a new ISR to the controller, then report [`ReplicaInput::IsrReply`]. The replica repeats the
+    /// proposal if no reply arrives.
     ProposeIsr {
-        /// This leadership.
+        /// The leader epoch in which this replica leads.
         leader_epoch: LeaderEpoch,
-        /// The registration to follow.
+        /// The partition epoch on which the ISR proposal is based.
         partition_epoch: PartitionEpoch,
-        /// The whole new ISR.
+        /// The complete proposed ISR.
         isr: Vec<IsrMember>,
     },
-    /// Flush soon (group commit), then say [`Input::Flushed`] or [`Input::FlushFailed`].
+    /// Flush the log soon, possibly in a group commit. Then report [`ReplicaInput::Flushed`] or
+    /// [`ReplicaInput::FlushFailed`].
     Flush {
-        /// What must be covered.
+        /// The exclusive end of the records that the flush must cover.
         through: Offset,
     },
-    /// Answer whoever waits under the token. Each token of a produce or deletion is answered exactly once,
-    /// unless it is forgotten first.
+    /// Deliver a reply to the requester that waits under `token`. Each produce or delete request receives
+    /// exactly one reply, unless it is cancelled first.
     Reply {
-        /// Who is answered.
+        /// The token of the produce or delete request.
         token: Token,
-        /// With what.
+        /// The result to deliver to the requester.
         reply: Reply,
     },
-    /// Read again for whoever watches under the token: there is news, or an error to be found.
+    /// A watch has fired. The watcher should read again, and will find new data or an error.
     Wake {
-        /// Who is woken.
+        /// The token with which the watch was registered.
         token: Token,
     },
 }
 
-/// The answer to one partition's part of a request.
+/// A replica's reply to the part of a produce or delete request that concerns its partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Input::Produce`].
+    /// The reply to [`ReplicaInput::Produce`].
     Produced(Result<Produced, ProduceError>),
-    /// To [`Input::DeleteRecords`]: the low watermark.
+    /// The reply to [`ReplicaInput::DeleteRecords`], which holds the partition's new low watermark.
     RecordsDeleted(Result<Offset, ErrorCode>),
 }
 
-/// What a producer learns of its batch.
+/// The result of a successful produce of one batch, as returned to the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced {
-    /// The offset of the first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// The broker's time with `LogAppendTime`, else −1. For a duplicate its timestamp, as Kafka answers.
+    /// The broker's append time if the topic uses `LogAppendTime`, and otherwise −1. For a duplicate, this is
+    /// the original batch's timestamp, as in Kafka.
     pub log_append_time: Timestamp,
-    /// The partition's log start.
+    /// The partition's log start offset.
     pub log_start: Offset,
     /// Whether the batch had been appended before (KIP-98).
     pub is_duplicate: bool,
@@ -365,8 +389,11 @@ pub struct Produced {
 }
 
 impl Produced {
-    /// What the producer is to be told. A deposed leader may lack the marker of an abort. If the producer uses a sequence of that
-    /// transaction again, this leader takes a new record for a duplicate (ID-03).
+    /// Returns the result to send to the producer. Replaces a transactional duplicate with
+    /// `NotLeaderOrFollower` unless `has_lease` confirms that this broker still leads.
+    ///
+    /// A deposed leader may have missed an abort marker. If the producer reuses a sequence number of the
+    /// aborted transaction, that leader would mistake a new record for a duplicate (ID-03).
     pub fn told(self, holds_lease: impl FnOnce() -> bool) -> Result<Self, ProduceError> {
         if self.is_duplicate && self.is_transactional && !guard!(SequenceLease, holds_lease()) {
             return Err(ProduceError {
@@ -378,12 +405,12 @@ impl Produced {
     }
 }
 
-/// Why a producer's batch was not appended, or not replicated.
+/// The reason why a produced batch was not appended, or was not replicated as requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceError {
-    /// The code a client sees.
+    /// The error code that the client receives.
     pub code: ErrorCode,
-    /// What happened, in words; may be empty.
+    /// The error message for the client, which may be empty.
     pub message: String,
 }
 
@@ -394,9 +421,12 @@ impl From<ErrorCode> for ProduceError {
 }
 
 impl ProduceError {
-    /// What the producer is to be told. A leader that stood still lacks the batches that its successor took since, so that
-    /// the sequence of the next one looks wrong to it; that would end an idempotent producer, whose request only went to
-    /// the wrong broker. `holds_lease` says whether there can be no successor.
+    /// Returns the error to send to the producer. Replaces `OutOfOrderSequenceNumber` with
+    /// `NotLeaderOrFollower` unless `has_lease` confirms that this broker still leads.
+    ///
+    /// A leader that was paused lacks the batches that its successor has accepted since, so a valid sequence
+    /// number looks out of order. That error would be fatal for an idempotent producer whose request merely
+    /// reached the wrong broker.
     #[must_use]
     pub fn told(self, holds_lease: impl FnOnce() -> bool) -> Self {
         if self.code == ErrorCode::OutOfOrderSequenceNumber && !guard!(SequenceLease, holds_lease()) {
@@ -470,6 +500,6 @@ mod tests {
         let deposed = out_of_order().told(|| false);
         assert_eq!(deposed.code, ErrorCode::NotLeaderOrFollower);
         assert!(deposed.message.starts_with("sequence 9 does not follow 4"), "{deposed:?}");
-        assert_eq!(stale().told(|| false), stale(), "an epoch that was seen once is never too new elsewhere");
+        assert_eq!(stale().told(|| false), stale(), "a stale producer epoch is stale on every leader");
     }
 }

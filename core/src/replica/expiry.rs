@@ -1,6 +1,7 @@
-//! What a replica gives up because it is old: records and producers.
+//! Time-based expiry on a replica: record retention and the expiry of idle producers.
 //!
-//! Only a leader goes by its clock. A follower that did would stay in sync without what it had deleted, and might lead later.
+//! Only a leader acts on its own clock. A follower that did so would stay in the ISR without the state that it
+//! had deleted, and might later become the leader.
 
 use super::{Effect, Offline, Replica, Role};
 use crate::guard;
@@ -9,16 +10,18 @@ use crate::machine::Outbox;
 use crate::time::Now;
 
 impl Replica {
-    /// Moves the log start as retention asks. A follower takes its leader's log start instead.
+    /// Advances the log start offset as retention requests. A follower ignores the request and adopts its
+    /// leader's log start instead.
     pub(super) fn retain(&mut self, log_start: Offset, out: &mut Outbox<Effect>) {
-        // A failed log hears no leader any more, and may be what fills the disk.
+        // A failed log no longer follows a leader, and may be the reason why the disk is full.
         let decides_itself = matches!(self.role, Role::Leader(_) | Role::Offline(Offline::Storage));
         if guard!(RetentionOnLeader, decides_itself) {
             self.advance_log_start(log_start, out);
         }
     }
 
-    /// Forgets silent producers. For a follower, time passes only as far as the batches of other producers show.
+    /// Removes the state of idle producers. On a follower, the current time is capped at the newest producer
+    /// timestamp in the log.
     pub(super) fn expire_producers(&mut self, now: Now) {
         let mut time = now.wall;
         if self.leader_epoch().is_none() {

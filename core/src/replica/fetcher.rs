@@ -1,16 +1,18 @@
-//! The follower's side of replication: one [`Fetcher`] for each leader, with all partitions that are copied from it.
+//! The follower's side of replication. A broker has one [`ReplicaFetcher`] per leader broker, which fetches all
+//! partitions that it follows from that leader.
 //!
-//! One fetch at a time waits at the leader. The shell hands each answer to the replica it is for and reports what
-//! changed there ([`FetcherInput::Changed`]); the next fetch names only positions that moved. A change with another
-//! cause, such as a new leader or a slow disk that has finished, does not wait for the reply: a newer fetch takes the
-//! place of the waiting one.
+//! One fetch at a time waits at the leader. The shell passes each partition's reply to its replica and reports
+//! the resulting changes ([`FetcherInput::Changed`]). The next fetch lists only the positions that moved. A
+//! change with another cause, such as a new leader or the completion of a slow write, does not wait for the
+//! reply: a newer fetch replaces the waiting one.
 //!
-//! The leader replies to every fetch, also to one that was replaced, and never repeats what it has told. So if a reply
-//! is missing when a later one arrives, something may be lost, and the fetcher begins a new session. It does so, too, if an
-//! answer that no longer fitted had a newer high watermark or log start, and no later answer brings them.
+//! The leader replies to every fetch, even a replaced one, and never repeats information that it has sent. If
+//! an earlier reply is still missing shortly after a later one arrives, information may be lost, so the fetcher
+//! starts a new session. It also does so if it dropped a stale partition reply that carried a newer high
+//! watermark or log start, and no later reply delivers those offsets.
 //!
-//! Partitions without news cost nothing here. Whether an answer still fits is checked here and again in
-//! [`super::Replica`], which alone decides what is appended.
+//! Idle partitions cost nothing per fetch. The fetcher checks that a reply still matches the partition's
+//! position. [`super::Replica`] checks this again, and alone decides what is appended.
 
 use super::message::{
     FETCH_PARTITIONS_MAX, FetchOutcome, FetchPosition, PartitionAnswer, PartitionFetch, ReplicaFetch,
@@ -24,76 +26,83 @@ use crate::time::{Instant, Now};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The times that a fetcher keeps.
+/// The timeout and backoff settings of a [`ReplicaFetcher`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetcherConfig {
-    /// How long a reply may take before the session is given up. Longer than the leader lets a fetch wait.
+    /// How long the fetcher waits for a reply before it abandons the session. Must exceed the time for which
+    /// the leader may park a fetch.
     pub response_max: Duration,
-    /// The longest pause of a partition that was refused, and of a leader that cannot be reached
-    /// (`replica.fetch.backoff.ms`). The first pause is short: a leader that has not heard of its election yet will
-    /// have in a moment.
+    /// The maximum backoff for a partition whose fetch was rejected, and for an unreachable leader
+    /// (`replica.fetch.backoff.ms`). The first backoff is short, because a new leader may simply not have
+    /// learned of its election yet.
     pub backoff_max: Duration,
 }
 
-/// How long a reply that a later one has overtaken is waited for. Connections keep the order, so it is lost but for one
-/// that came over another connection.
+/// How long the fetcher still waits for a fetch reply after a later reply has arrived. A connection preserves
+/// order, so the earlier reply is lost unless it travels over another connection.
 const OVERTAKEN_MAX: Duration = Duration::from_millis(100);
-/// How long the offsets of a dropped answer are waited for. The next write brings them anyway, so only an idle partition waits.
+/// How long the fetcher waits for the leader to resend the high watermark and log start of a dropped reply,
+/// before it starts a new session. The next write delivers them anyway, so only idle partitions reach this
+/// timeout.
 const MISSED_MAX: Duration = Duration::from_secs(2);
 
-/// The first pause.
+/// The backoff after the first failure. It doubles with each consecutive failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 
-/// What happens to a fetcher.
+/// An event that a [`ReplicaFetcher`] handles.
 #[derive(Debug)]
 pub enum FetcherInput {
-    /// Where partitions stand now. Follows every reply that had deliveries, with the outcome of each.
+    /// The fetch state of these partitions has changed. The shell also sends this input after every reply that
+    /// caused deliveries, with the outcome of each delivery.
     Changed(Vec<PartitionChange>),
-    /// The leader replied.
+    /// A fetch reply arrived from the leader.
     Reply(ReplicaFetchReply),
-    /// The fetch could not be sent.
+    /// The shell could not send the fetch to the leader.
     SendFailed,
-    /// A connection to the leader is up.
+    /// A connection to the leader has been established.
     LinkUp,
-    /// A connection to the leader broke; what was under way may be lost.
+    /// A connection to the leader broke, so requests and replies in flight may be lost.
     LinkReset,
-    /// The quota of throttled partitions is another: whoever rests is asked for again.
+    /// The replication quota has changed, so the fetcher resumes all paused partitions.
     Resume,
-    /// This broker registered anew, or was let in again: leaders are to hear of every partition.
+    /// This broker has registered again or was unfenced. The fetcher starts a new session, which sends all
+    /// partitions to the leader.
     Registered(BrokerEpoch),
 }
 
-/// What became of one partition.
+/// A change in the fetch state of one partition, which the shell reports to the fetcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionChange {
-    /// It is followed here, and stands there.
+    /// Start or continue to fetch the partition from this leader, at `position`.
     Follow {
         partition: TopicPartition,
-        /// Where its log ends.
+        /// The position at which the follower's log ends.
         position: FetchPosition,
     },
-    /// It stands there, if it is still followed here in that epoch.
+    /// The partition's position has moved. Ignored unless the fetcher still follows the partition in the same
+    /// leader epoch.
     Moved {
         partition: TopicPartition,
-        /// Where its log ends.
+        /// The position at which the follower's log now ends.
         position: FetchPosition,
     },
-    /// It is not followed here any more.
+    /// Stop fetching the partition from this leader.
     Unfollow { partition: TopicPartition },
-    /// What was delivered is not done with; where it stands will be told.
+    /// The replica is still processing the delivered reply. The shell will report the new position later.
     Busy { partition: TopicPartition },
-    /// What was delivered could not be taken; it is asked for again after a pause.
+    /// The replica could not apply the delivered reply. The fetcher retries the partition after a backoff.
     Failed { partition: TopicPartition },
-    /// It is throttled, and the quota is used up (KIP-73): nothing is asked until then. The others go on.
+    /// The partition is throttled and the replication quota is exhausted (KIP-73). The fetcher pauses this
+    /// partition and continues with the others.
     Throttled {
         partition: TopicPartition,
-        /// From when on it may be asked for again.
+        /// The earliest time at which the partition may be fetched again.
         until: Instant,
     },
 }
 
 impl PartitionChange {
-    /// Which partition changed.
+    /// Returns the partition that the change applies to.
     pub const fn partition(&self) -> TopicPartition {
         match self {
             Self::Follow { partition, .. }
@@ -106,47 +115,64 @@ impl PartitionChange {
     }
 }
 
-/// What a fetcher asks for.
+/// An action that a [`ReplicaFetcher`] requests from its shell.
 #[derive(Debug)]
 pub enum FetcherEffect {
-    /// Send this to the leader.
+    /// Send this fetch request to the leader.
     Send(ReplicaFetch),
-    /// Hand this answer to its partition, then say [`FetcherInput::Changed`] with the outcomes of all.
+    /// Pass this reply to its partition's replica. After all deliveries of one fetch reply, report their
+    /// outcomes in one [`FetcherInput::Changed`].
     Deliver {
-        /// The answer; never a refusal.
+        /// The leader's reply for one partition, which is never a rejection.
         answer: PartitionAnswer,
-        /// Which part of the reply's payload has its batches.
+        /// The index of the payload part that contains this partition's batches, or `None` if there are no
+        /// batches.
         part: Option<usize>,
     },
 }
 
+/// The phase of one followed partition in the fetch cycle.
+///
+/// Transitions:
+///
+/// - `Changed` becomes `InSession` when a fetch sends the position.
+/// - `InSession` becomes `Delivered` after a reply with data, `Paused` after a rejection, and
+///   `DeliveredNeedsResend` after any other reply.
+/// - `Delivered` becomes `DeliveredNeedsResend` if the replica reports that it is busy.
+/// - A new position moves any phase to `Changed`. An unchanged position moves `Delivered` to `InSession`,
+///   `DeliveredNeedsResend` to `Paused`, and `DeliveredInClosedSession` to `Changed`.
+/// - Closing the session moves `InSession` to `Changed`, and `Delivered` to `DeliveredInClosedSession`.
+/// - A failure or a throttle leads to `Paused`, which becomes `Changed` when the pause ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The leader is to be told the position.
+    /// The next fetch must send the partition's position to the leader.
     Changed,
-    /// The leader knows the position.
+    /// The partition's current position has been sent in the open fetch session.
     Told,
-    /// An answer is with the partition's cell, and the leader keeps the partition in its session.
+    /// The partition's cell is processing a reply, and the partition remains in the leader's session.
     Delivered,
-    /// Likewise, but the leader is to be told the position again in any case.
+    /// The partition's cell is processing a reply, and the partition leaves the leader's session. Its position
+    /// must be sent again: immediately if it moves, and otherwise after a backoff.
     DeliveredLast,
-    /// Likewise, of a session that was closed since: the position is told again, moved or not.
+    /// The partition's cell is processing a reply from a session that has since been closed. The position must
+    /// be sent again even if it does not move.
     DeliveredUnknown,
-    /// Nothing is asked until then.
+    /// The partition is not fetched before this time, because of a backoff or a throttle.
     Paused(Instant),
 }
 
+/// The fetcher's state for one partition that it follows.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     position: FetchPosition,
     phase: Phase,
-    /// Failures in a row.
+    /// The number of consecutive failures, which determines the partition's backoff.
     failures: u32,
-    /// What the last delivered answer had.
+    /// The high watermark and log start of the last reply that was delivered to the replica.
     delivered: LeaderOffsets,
 }
 
-/// The offsets that a leader sends only when they have changed.
+/// The leader's high watermark and log start offset, which the leader sends only when they have changed.
 #[derive(Clone, Copy, Debug)]
 struct LeaderOffsets {
     high_watermark: Offset,
@@ -166,37 +192,40 @@ impl LeaderOffsets {
     }
 }
 
-/// See the [module](self).
+/// The state machine that fetches, in one fetch session, all partitions that this broker follows from one
+/// leader. See the [module](self).
 #[derive(Debug)]
 pub struct Fetcher {
     config: FetcherConfig,
     broker_epoch: BrokerEpoch,
     session: u64,
-    /// The number of the next fetch; none while no session is open.
+    /// The sequence number of the next fetch, or `None` while no session is open.
     sequence: Option<u64>,
-    /// The fetches that are not replied to, by their numbers, and when each counts as lost.
+    /// The sequence number of each fetch in flight, and the deadline after which its reply counts as lost.
     unanswered: VecDeque<(u64, Instant)>,
-    /// When to send again after a failure to.
+    /// The time at which to retry after a fetch could not be sent.
     retry_at: Option<Instant>,
     failures: u32,
     partitions: SortedMap<TopicPartition, Entry>,
     changed: SortedSet<TopicPartition>,
-    /// What the open session knows and is to forget.
+    /// The partitions that the next fetch must remove from the leader's session.
     forgotten: SortedSet<TopicPartition>,
     paused: SortedSet<(Instant, TopicPartition)>,
-    /// Offsets that came only with a dropped answer of this session, and when.
+    /// For each partition, the leader offsets that arrived only in a dropped reply of this session, and their
+    /// arrival time.
     missed: SortedMap<TopicPartition, (LeaderOffsets, Instant)>,
 }
 
-/// Below every session of a registration, and above those of the registrations before it: a late reply to a process that
-/// was here before is no reply to this one. A registration has room for a million of them.
+/// Returns the value above which the session ids for `broker_epoch` start. The ids exceed those of earlier
+/// broker epochs, so a late reply to a previous process never matches a session of this one. Each broker epoch
+/// has about a million ids.
 const fn sessions_begin(broker_epoch: BrokerEpoch) -> u64 {
     if broker_epoch.0 < 0 { 0 } else { (broker_epoch.0 as u64) << 20 }
 }
 
 impl Fetcher {
-    /// A fetcher without partitions. Sessions of one registration must rise from fetcher to fetcher: `session` is the
-    /// highest that this process has used with this leader, or 0.
+    /// Creates a fetcher without partitions. Session ids must increase across the fetchers of one broker epoch,
+    /// so `session` is the highest id that this process has used with this leader, or 0.
     pub fn new(config: FetcherConfig, broker_epoch: BrokerEpoch, session: u64) -> Self {
         Self {
             config,
@@ -214,22 +243,22 @@ impl Fetcher {
         }
     }
 
-    /// How many partitions are followed here.
+    /// Returns the number of partitions that this fetcher follows.
     pub fn partitions(&self) -> usize {
         self.partitions.len()
     }
 
-    /// The partitions that are followed here.
+    /// Iterates over the partitions that this fetcher follows.
     pub fn followed(&self) -> impl Iterator<Item = TopicPartition> + '_ {
         self.partitions.keys().copied()
     }
 
-    /// Where a partition stands, as far as is known here.
+    /// Returns the last reported fetch position of a partition, or `None` if this fetcher does not follow it.
     pub fn position(&self, partition: TopicPartition) -> Option<FetchPosition> {
         self.partitions.get(&partition).map(|entry| entry.position)
     }
 
-    /// The newest session.
+    /// Returns the id of the latest fetch session.
     pub const fn session(&self) -> u64 {
         self.session
     }
@@ -281,7 +310,7 @@ impl Fetcher {
             }
             PartitionChange::Busy { partition } => {
                 if self.partitions.get(&partition).is_some_and(|entry| entry.phase == Phase::Delivered) {
-                    // else the leader would answer the same again and again
+                    // Otherwise the leader would keep sending the same data.
                     self.forgotten.insert(partition);
                     self.set_phase(partition, Phase::DeliveredLast);
                 }
@@ -301,7 +330,7 @@ impl Fetcher {
             return;
         };
         if position.leader_epoch < entry.position.leader_epoch {
-            return; // told late
+            return; // a stale report from an earlier leader epoch
         }
         let position = newest(entry.position, position);
         let before = std::mem::replace(&mut entry.position, position);
@@ -309,10 +338,10 @@ impl Fetcher {
             entry.failures = 0;
             self.set_phase(partition, Phase::Changed);
         } else if entry.phase == Phase::Delivered {
-            // the leader's session knows the position, and has marked what it told
+            // The leader's session already has this position, and has recorded which offsets it sent.
             self.set_phase(partition, Phase::Told);
         } else if entry.phase == Phase::DeliveredLast {
-            // an answer that should have moved it did not: not at once again
+            // The reply should have moved the position but did not, so back off before retrying.
             self.pause(now, partition);
         }
     }
@@ -331,12 +360,12 @@ impl Fetcher {
         let Some(entry) = self.partitions.get(&partition) else { return };
         match entry.phase {
             Phase::Changed | Phase::Told => {
-                // the leader would go on sending what its session knows
+                // Otherwise the leader would keep sending data for the partition in its session.
                 self.forgotten.insert(partition);
                 self.set_phase(partition, Phase::Paused(until));
             }
             Phase::Paused(at) if at < until => self.set_phase(partition, Phase::Paused(until)),
-            // Where it stands will be told, and it is judged again then.
+            // The shell will report the position later, and checks the throttle again then.
             Phase::Paused(_) | Phase::Delivered | Phase::DeliveredLast | Phase::DeliveredUnknown => {}
         }
     }
@@ -372,14 +401,16 @@ impl Fetcher {
         }
     }
 
-    /// Whether a partition has waited too long for offsets that the leader counts as sent.
+    /// Returns whether a partition has waited too long for a high watermark or log start that the leader
+    /// considers already sent.
     fn misses_offsets(&self, now: Instant) -> bool {
         self.missed.iter().any(|(partition, (_, since))| {
             now.since(*since) >= MISSED_MAX && self.partitions[partition].phase == Phase::Told
         })
     }
 
-    /// Takes the answer for one partition; whether it was delivered.
+    /// Handles the leader's reply for one partition. Returns `true` if the reply was delivered to the replica,
+    /// and `false` if it was stale or a rejection.
     fn answer(
         &mut self,
         now: Instant,
@@ -431,7 +462,8 @@ impl Fetcher {
         }
     }
 
-    /// Sends if no fetch waits at the leader, or if there is something that it should not wait for.
+    /// Sends a fetch if none is waiting at the leader, or if there are partition changes that must not wait for
+    /// its reply.
     fn send_if_due(&mut self, now: Instant, out: &mut Outbox<FetcherEffect>) {
         let is_waiting = self
             .sequence
@@ -497,8 +529,11 @@ impl Fetcher {
     }
 }
 
-/// What is known of a position that is told. While a log ends at one place, what it vouches for and its start only rise;
-/// but a reply's outcomes are told together, and a flush that ends meanwhile may be told before what it came after.
+/// Merges a newly reported fetch position into the current one.
+///
+/// While the log end stays the same, `safe_end` and `log_start` only increase, so the merge takes their maxima.
+/// Reports can arrive out of order: the outcomes of a reply are reported together, and a flush that completes
+/// in the meantime may be reported first.
 fn newest(known: FetchPosition, told: FetchPosition) -> FetchPosition {
     let place = |position: &FetchPosition| (position.leader_epoch, position.last_epoch, position.offset);
     if place(&known) != place(&told) {
@@ -511,7 +546,7 @@ fn newest(known: FetchPosition, told: FetchPosition) -> FetchPosition {
     }
 }
 
-/// Doubles with every failure in a row.
+/// Returns the backoff after `failures` consecutive failures. It doubles with each failure, up to `max`.
 fn backoff(failures: u32, max: Duration) -> Duration {
     BACKOFF_MIN.saturating_mul(1 << failures.min(16)).min(max)
 }
@@ -588,7 +623,7 @@ impl Machine for Fetcher {
         assert!(self.unanswered.iter().is_sorted_by_key(|(sequence, _)| *sequence), "fetches are in order");
         assert!(
             self.unanswered.iter().all(|(sequence, _)| self.sequence.is_some_and(|next| *sequence < next)),
-            "only what was sent is unanswered"
+            "every fetch in flight was sent in this session"
         );
         let paused = self.partitions.values().filter(|entry| matches!(entry.phase, Phase::Paused(_)));
         assert_eq!(paused.count(), self.paused.len(), "each pause is listed");
@@ -620,7 +655,8 @@ mod tests {
         }
     }
 
-    /// What was sent, as the indexes that each fetch names and forgets.
+    /// Drains the outbox and returns, for each fetch that was sent, the indexes of its changed partitions and
+    /// of its forgotten partitions.
     fn sent(out: &mut Outbox<FetcherEffect>) -> Vec<(Vec<i32>, Vec<i32>)> {
         let fetches = out.drain().filter_map(|effect| match effect {
             FetcherEffect::Send(fetch) => Some(fetch),
@@ -633,7 +669,8 @@ mod tests {
         named.collect()
     }
 
-    /// The leader does not repeat it, so readers of this follower would lack the last records until the next write.
+    /// The leader does not resend a high watermark. Without a new session, consumers of this follower would not
+    /// see the last records until the next write.
     #[test]
     fn a_high_watermark_that_came_only_with_a_dropped_answer_is_asked_for_again() {
         for comes_again in [false, true] {
@@ -691,7 +728,8 @@ mod tests {
         let reply = ReplicaFetchReply { broker_epoch: BrokerEpoch(2), session: 1, sequence: 0, body };
         fetcher.handle(at(10), FetcherInput::Reply(reply), &mut out);
         assert_eq!(sent(&mut out), []);
-        // Its bytes were too many: it rests, and so does 1, which the leader would serve otherwise. 2 is in sync.
+        // Partition 0 exceeded the quota and pauses. So does partition 1, which the leader would otherwise
+        // serve. Partition 2 is in sync.
         let until =
             |index, ms| PartitionChange::Throttled { partition: partition(index), until: at(ms).mono };
         let moved = PartitionChange::Moved { partition: partition(0), position: position(10) };
@@ -703,7 +741,7 @@ mod tests {
         assert_eq!(fetcher.next_timeout(), Some(at(500).mono));
         fetcher.handle(at(400), FetcherInput::Changed(vec![until(1, 600)]), &mut out);
         fetcher.handle_timeout(at(505), &mut out);
-        assert_eq!(sent(&mut out), [(vec![0], vec![])], "from where it stands");
+        assert_eq!(sent(&mut out), [(vec![0], vec![])], "the partition resumes from its position");
         fetcher.handle(at(510), FetcherInput::Resume, &mut out);
         assert_eq!(sent(&mut out), [(vec![1], vec![])]);
         fetcher.assert_invariants();

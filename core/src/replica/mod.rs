@@ -1,9 +1,9 @@
-//! One replica of a partition: the rules for appending, reading and copying its records.
+//! One replica of a partition: the rules for appending, reading and replicating its records.
 //!
-//! [`Replica`] is a state machine. It sees the header of a batch but not its records, and it touches no file: it gives
-//! the batch an offset and asks the shell to append it. The shell reports when the batch is in the log, and when it is
-//! on the disk. From these reports the replica works out the high watermark, up to which consumers may read, and which
-//! producers get their answer.
+//! [`Replica`] is a state machine. It sees batch headers but not records, and does no file I/O: it assigns
+//! offsets to a batch and asks the shell to append it. The shell reports when the batch is in the log, and
+//! again when it is flushed. From these reports the replica computes the high watermark, up to which consumers
+//! may read, and decides which produce requests are complete. [`ReplicaRole`] lists the states and transitions.
 //!
 //! ```text
 //!  Produce{token, batch} --> epoch, min ISR, producer state --> offset given --> Effect::Append
@@ -11,15 +11,15 @@
 //!  Flushed{through}      --> counts under `acks.durable`                            --> Effect::Reply, Wake
 //! ```
 //!
-//! Reading changes nothing, so it needs no input: see [`Replica::fetch_bounds`], [`Replica::list_offset`] and
-//! [`Replica::epoch_end`]. A fetch that has to wait leaves a watch ([`Input::Watch`]), which fires once; see
-//! [`crate::fetch`].
+//! Reads do not change the state, so they need no input: see [`Replica::fetch_bounds`],
+//! [`Replica::list_offset`] and [`Replica::epoch_end`]. A fetch that has to wait registers a one-shot watch
+//! ([`ReplicaInput::Watch`]); see [`crate::fetch`].
 //!
-//! The two ends of replication are here as well: a [`Fetcher`] copies from a leader, a [`ReplicaSession`] serves a
-//! follower.
+//! This module also contains both sides of replication: a [`ReplicaFetcher`] fetches from a leader, and a
+//! [`ReplicaSession`] serves a follower.
 //!
-//! This module does not validate records ([`crate::batch`]), does not store them, and does not choose the segments
-//! that retention deletes ([`crate::retention`]).
+//! This module does not validate records (see [`crate::batch`]), store them, or choose the segments that
+//! retention deletes (see [`crate::retention`]).
 
 mod damage;
 pub mod epochs;
@@ -76,41 +76,46 @@ use producers::Verdict;
 use tier::Tier;
 use transactions::Ending;
 
-/// What this replica is. Each state has only what belongs to it.
+/// The role of a partition replica, together with the state that only this role needs.
 ///
-/// Legal transitions: `Offline(Starting)` to `Leader` or `Follower`; `Leader` and `Follower` to one another and to
-/// themselves, always with a higher leader epoch (or the same one and a higher partition epoch); every state to
-/// `Offline(Storage)`, `Offline(Damaged)` and `Offline(Deleted)`, which are final for this object: a poisoned log is
-/// opened anew, not repaired.
+/// Transitions:
+///
+/// - `Offline(Starting)` becomes `Leader` or `Follower`.
+/// - `Leader` and `Follower` become each other, or are renewed, only with a higher leader epoch, or with the
+///   same leader epoch and a higher partition epoch.
+/// - Every role can become `Offline(Storage)`, `Offline(Damaged)` or `Offline(Deleted)`. These are final for
+///   this object: a failed log is reopened with a new replica, not repaired in place.
 #[derive(Debug)]
 #[allow(
     clippy::large_enum_variant,
     reason = "one to a partition, and most partitions of a node lead or follow for long"
 )]
 pub enum Role {
-    /// Appends, and decides what is readable.
+    /// The replica appends produced batches and advances the high watermark.
     Leader(LeaderState),
-    /// Copies a leader.
+    /// The replica replicates the leader's log.
     Follower(FollowerState),
-    /// Serves nothing.
+    /// The replica serves no requests, for the given reason.
     Offline(Offline),
 }
 
-/// Why a replica serves nothing.
+/// The reason why a replica is offline and serves no requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offline {
-    /// The controller has not given it a role yet.
+    /// The controller has not assigned the replica a role yet.
     Starting,
-    /// An append or a flush failed: KAFKA_STORAGE_ERROR from then on (ST-01, ST-05).
+    /// An append or a flush failed. All later requests fail with KAFKA_STORAGE_ERROR (ST-01, ST-05).
     Storage,
-    /// Records of the log are damaged, and another replica has them: KAFKA_STORAGE_ERROR from then on.
+    /// The log has corrupt records, and another replica can take over. All later requests fail with
+    /// KAFKA_STORAGE_ERROR.
     Damaged,
-    /// The partition is no longer here: UNKNOWN_TOPIC_OR_PARTITION from then on.
+    /// The partition was deleted or moved off this broker. All later requests fail with
+    /// UNKNOWN_TOPIC_OR_PARTITION.
     Deleted,
 }
 
 impl Offline {
-    /// What a client is told.
+    /// Returns the error code that clients receive from a replica that is offline for this reason.
     const fn code(self) -> ErrorCode {
         match self {
             Self::Starting => ErrorCode::NotLeaderOrFollower,
@@ -120,38 +125,40 @@ impl Offline {
     }
 }
 
-/// Where the log is, as far as this machine was told.
+/// The start, end and flush offsets of a replica's log, as far as the shell has reported them.
 #[derive(Clone, Copy, Debug)]
 struct LogEnds {
-    /// The first offset that is kept, on this disk or in the object store.
+    /// The log start offset: the first retained offset, whether on local disk or in the object store.
     start: Offset,
-    /// The first offset on this disk.
+    /// The first offset on the local disk.
     local_start: Offset,
-    /// The start that would survive a crash. A follower vouches for no other, or what a request deleted, and was answered
-    /// for, came back with whoever leads after all have crashed (O13, KIP-107).
+    /// The log start offset that would survive a crash. A follower reports only this start to its leader.
+    /// Otherwise, records whose deletion was already acknowledged could reappear on a new leader after all
+    /// replicas crash (O13, KIP-107).
     start_kept: Offset,
-    /// The end of what the log says it holds.
+    /// The log end offset: the exclusive end of the appends that the shell has confirmed.
     end: Offset,
-    /// The offset that the next batch gets: the end, once all appends asked for are done.
+    /// The offset that the next batch receives. Equals `end` once all requested appends are complete.
     next: Offset,
-    /// The end of what would survive a power cut.
+    /// The exclusive end of the records that would survive a power loss.
     flushed: Offset,
-    /// The end of the last flush asked for.
+    /// The exclusive end of the records covered by the latest flush request.
     flush_asked: Offset,
-    /// When the oldest record that no flush was asked for was appended.
+    /// The append time of the oldest record that no flush request covers yet.
     unflushed_since: Option<Instant>,
-    /// A cut was asked for and is not told done: what the ends say is not on disk yet.
+    /// Whether a requested truncation is still in progress, so that the log on disk does not match these
+    /// offsets yet.
     is_cutting: bool,
 }
 
-/// The replica machine; see the [module](self).
+/// The state machine of one partition replica. See the [module](self).
 #[derive(Debug)]
 pub struct Replica {
     partition: TopicPartition,
     broker: BrokerId,
     settings: Settings,
     log: LogEnds,
-    /// What was known to be committed when the replica was last told; never above the log's end.
+    /// The exclusive end of the records known to be committed. Never exceeds the log end offset.
     high_watermark: Offset,
     epochs: Epochs,
     producers: Producers,
@@ -164,7 +171,8 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A replica over a recovered log. It serves nothing until it is given a role.
+    /// Creates a replica for a recovered log. The replica serves no requests until the controller assigns it a
+    /// role.
     pub fn new(
         partition: TopicPartition,
         broker: BrokerId,
@@ -201,7 +209,8 @@ impl Replica {
         replica
     }
 
-    /// Takes a leadership or a change of its ISR, unless it is older than what is known.
+    /// Handles the controller's assignment of the leadership, or an ISR change for the current leadership.
+    /// Ignores stale epochs.
     fn lead(&mut self, now: Now, leadership: Leadership, out: &mut Outbox<Effect>) {
         if let Role::Leader(leader) = &mut self.role
             && leader.leader_epoch == leadership.leader_epoch
@@ -234,7 +243,8 @@ impl Replica {
         self.carry_on_leading(now, out);
     }
 
-    /// Whether the log is being emptied to go on at the store's end. Its epochs and producers are not there yet.
+    /// Returns whether the log is being emptied to restart at the end of the object store's records. Its leader
+    /// epochs and producer state are not restored yet.
     fn is_starting_at_border(&self) -> bool {
         self.log.is_cutting && self.border_end() == Some(self.log.next)
     }
@@ -257,7 +267,8 @@ impl Replica {
         self.end_copied_producers(now, leader_epoch, out);
     }
 
-    /// What a leader does after its leadership or its ISR has changed.
+    /// Schedules producer expiry and flushes, and advances the high watermark, after the replica became the
+    /// leader or its ISR changed.
     fn carry_on_leading(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if !self.producers.is_empty() {
             self.producers_expire_at.get_or_insert(now.mono + self.settings.producer_check_interval);
@@ -266,9 +277,11 @@ impl Replica {
         self.advance(out);
     }
 
-    /// Sees to what recovery found or a cut left, which may not be on the device and for which no flush is asked. Under
-    /// `acks.durable` a follower vouches only for what is flushed, and where too few are in sync no append will come to
-    /// bring a flush with it.
+    /// Requests or schedules a flush of the records that recovery or a truncation left unflushed, and that no
+    /// flush request covers.
+    ///
+    /// With `acks.durable`, a follower acknowledges only flushed records. If too few replicas are in sync, no
+    /// further append will arrive to trigger that flush.
     fn flush_rest(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.settings.acks_durable {
             self.ask_flush(out);
@@ -277,6 +290,8 @@ impl Replica {
         }
     }
 
+    /// Returns whether `leadership` is newer than the replica's current role, or, without a role, not older
+    /// than the log's latest epoch.
     fn is_news(&self, leadership: &Leadership) -> bool {
         let (leader_epoch, partition_epoch) = (leadership.leader_epoch, leadership.partition_epoch);
         match self.role.registration() {
@@ -291,12 +306,13 @@ impl Replica {
         }
     }
 
+    /// Returns whether the replica is permanently offline because its log failed, is damaged, or was deleted.
     const fn has_ended(&self) -> bool {
         matches!(self.role, Role::Offline(Offline::Storage | Offline::Damaged | Offline::Deleted))
     }
 
-    /// Takes another leader, or a newer registration of the same. The log stays as it is: what of it is to go, the
-    /// leader's log decides (KIP-101).
+    /// Starts to follow a new leader, or applies a newer partition epoch under the same leader. Does not
+    /// truncate the log: the leader's log determines which records have diverged (KIP-101).
     fn follow(&mut self, now: Now, state: FollowerState, out: &mut Outbox<Effect>) {
         if self.has_ended() {
             return;
@@ -316,7 +332,8 @@ impl Replica {
         }
         self.stop_leading(state, out);
         if self.log.start_kept < self.log.start {
-            // What it led to is not vouched for yet, and no leader tells it of that start as of news.
+            // The log start that this replica set as leader is not persisted yet, and the new leader would not
+            // report it as a change.
             out.push(Effect::AdvanceLogStart { to: self.log.start });
         }
         let to = planted!(FollowerKeepsTail, self.high_watermark, self.log.end);
@@ -326,7 +343,8 @@ impl Replica {
         self.flush_rest(now, out);
     }
 
-    /// Answers everyone who waits for this leader, and wakes everyone who watches.
+    /// Fails all requests that wait on this leader with `code`, and fires all watches. The caller changes the
+    /// role.
     fn give_up_leadership(&mut self, code: ErrorCode, out: &mut Outbox<Effect>) {
         if let Role::Leader(leader) = &mut self.role {
             leader.refuse_all(code, out);
@@ -339,14 +357,14 @@ impl Replica {
         self.wake_cold_readers(out);
     }
 
-    /// Wakes whom the high watermark has passed.
+    /// Fires the watches that the high watermark or the last stable offset has passed.
     fn wake_readers(&mut self, out: &mut Outbox<Effect>) {
         self.ending.commit(self.high_watermark);
         let (committed, stable) = (self.high_watermark, self.last_stable_offset());
         self.watches.advance(committed, stable, |token| out.push(Effect::Wake { token }));
     }
 
-    /// Nothing is served from here on.
+    /// Takes the replica offline permanently, and fails all waiting requests.
     fn end(&mut self, why: Offline, out: &mut Outbox<Effect>) {
         self.give_up_leadership(why.code(), out);
         self.role = Role::Offline(why);
@@ -378,7 +396,8 @@ impl Replica {
         }
     }
 
-    /// Decides about a batch; if it is new, gives it its offset.
+    /// Checks a produced batch against the leader epoch, the minimum ISR and the producer state. Assigns
+    /// offsets to the batch unless it is a duplicate.
     fn admit(&mut self, now: Now, batch: &ValidBatch, request: Append) -> Result<Admitted, ProduceError> {
         let leader = self.leader()?;
         let leader_epoch = leader.leader_epoch;
@@ -424,7 +443,8 @@ impl Replica {
         Ok(Admitted { end: self.log.next, answer, stamped: Some(stamped) })
     }
 
-    /// Shows a new batch to the producer state, which is looked through for silent producers from time to time.
+    /// Updates the producer state with a newly appended batch, and schedules the periodic check for expired
+    /// producers.
     fn note_producer(&mut self, now: Now, batch: &StampedBatch) {
         if let Some(ended) = self.producers.observe(&batch.header, batch.content) {
             self.ending.push(ended);
@@ -436,11 +456,11 @@ impl Replica {
 
     fn appended(&mut self, now: Now, through: Offset, out: &mut Outbox<Effect>) {
         if self.has_ended() {
-            return; // an append that was under way when another one failed
+            return; // this append was in flight when another one failed
         }
         assert!(
             through <= self.log.next,
-            "the log holds no more than was asked: {through} of {}",
+            "the log end exceeds the requested appends: {through} of {}",
             self.log.next
         );
         if let Role::Leader(leader) = &mut self.role {
@@ -465,7 +485,7 @@ impl Replica {
         if self.has_ended() {
             return;
         }
-        assert!(through <= self.log.end, "only what was appended can have been flushed");
+        assert!(through <= self.log.end, "the flushed offset does not exceed the log end");
         self.log.flushed = self.log.flushed.max(through);
         self.log.flush_asked = self.log.flush_asked.max(through);
         if self.log.flushed >= self.log.next {
@@ -484,7 +504,8 @@ impl Replica {
         }
     }
 
-    /// Moves the high watermark as far as it goes, and answers and wakes whoever waited for that.
+    /// On a leader, advances the high watermark as far as possible, completes the waiting produce and delete
+    /// requests, and wakes readers.
     fn advance(&mut self, out: &mut Outbox<Effect>) {
         let durable_start = self.durable_start();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -514,6 +535,8 @@ impl Replica {
         }
     }
 
+    /// Checks a DeleteRecords request and returns the new log start offset. An offset of −1 stands for the high
+    /// watermark.
     fn deletion(&self, before: Offset) -> Result<Offset, ErrorCode> {
         let leader = self.leader()?;
         if !self.settings.deletes {
@@ -529,7 +552,8 @@ impl Replica {
         }
     }
 
-    /// Moves the log start, never back and never beyond the high watermark (O13).
+    /// Advances the log start offset to `to`. The start never decreases and never passes the high watermark
+    /// (O13).
     fn advance_log_start(&mut self, to: Offset, out: &mut Outbox<Effect>) {
         let to = if guard!(LogStartBelowHighWatermark, to <= self.high_watermark) {
             to
@@ -553,8 +577,8 @@ impl Replica {
         }
     }
 
-    /// Takes a follower's fetch: fence, divergence and range first, then its progress, then what follows for high
-    /// watermark and ISR.
+    /// Handles a follower's fetch. Checks its epoch, divergence and offset range first, then records the
+    /// follower's progress, and finally updates the high watermark and the ISR.
     fn follower_fetched(&mut self, now: Now, fetch: &FollowerFetch, out: &mut Outbox<Effect>) {
         if !guard!(FollowerFetchVerified, self.follower_bounds(fetch).is_ok()) {
             return;
@@ -628,14 +652,15 @@ impl Replica {
     }
 }
 
-/// What a produce input asks beside its batch.
+/// The parameters of a produce input other than its batch.
 #[derive(Clone, Copy)]
 struct Append {
     acks: Acks,
     leader_epoch: Option<LeaderEpoch>,
 }
 
-/// A batch that was given an offset now, or had one already.
+/// A produced batch that passed the leader's checks: either a new batch with assigned offsets, or a duplicate
+/// of an earlier one.
 struct Admitted {
     end: Offset,
     answer: Produced,
@@ -643,7 +668,7 @@ struct Admitted {
 }
 
 impl Role {
-    /// The leader epoch and partition epoch that this role is of.
+    /// Returns the leader epoch and partition epoch of this role, or `None` if the replica is offline.
     const fn registration(&self) -> Option<(LeaderEpoch, PartitionEpoch)> {
         match self {
             Self::Leader(leader) => Some((leader.leader_epoch, leader.partition_epoch())),
@@ -725,7 +750,7 @@ impl Machine for Replica {
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.flush_due_at().is_some_and(|at| at <= now.mono) {
             self.ask_flush(out);
-            // appends that are still under way start a new wait
+            // Appends that are still in flight start a new flush interval.
             self.log.unflushed_since = (self.log.end < self.log.next).then_some(now.mono);
         }
         if self.producers_expire_at.is_some_and(|at| at <= now.mono) {
@@ -743,7 +768,7 @@ impl Machine for Replica {
 
     fn assert_invariants(&self) {
         let LogEnds { start, local_start, start_kept, end, next, flushed, .. } = self.log;
-        assert!(start_kept <= start, "the log start that is kept is {start_kept} <= {start}");
+        assert!(start_kept <= start, "persisted log start {start_kept} <= {start}");
         assert!(start <= local_start, "log start {start} <= local start {local_start}");
         let high_watermark = self.high_watermark;
         assert!(local_start <= high_watermark, "log start {local_start} <= high watermark {high_watermark}");
@@ -763,7 +788,7 @@ impl Machine for Replica {
 }
 
 impl Replica {
-    /// When the ISR is to be looked at again.
+    /// Returns the time at which a leader must next check whether its ISR should change.
     fn isr_due_at(&self) -> Option<Instant> {
         match &self.role {
             Role::Leader(leader) => leader.isr_deadline(self.log.end, self.high_watermark, &self.settings),
@@ -771,7 +796,7 @@ impl Replica {
         }
     }
 
-    /// When `flush.ms` asks for a flush.
+    /// Returns the time at which `flush.ms` requires the next flush, if any.
     fn flush_due_at(&self) -> Option<Instant> {
         let since = self.log.unflushed_since?;
         Some(since + self.settings.flush_interval?)

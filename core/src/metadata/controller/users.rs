@@ -1,4 +1,5 @@
-//! AlterUserScramCredentials (KIP-554), and the first users of a cluster (KIP-900).
+//! Plans AlterUserScramCredentials requests (KIP-554) and the creation of a cluster's initial SCRAM users
+//! (KIP-900).
 
 use super::{ApiError, Controller, Plan};
 use crate::metadata::records::Record;
@@ -15,11 +16,16 @@ use highwater_protocol::messages::{
 
 const SALT_BYTES_MAX: usize = 512;
 
-/// The code of a mechanism, and its new credential or none.
+/// One requested change to a user's credentials: the SCRAM mechanism code, and the new credential or `None` for
+/// a deletion.
 type Change<'a> = (i8, Option<&'a ScramCredentialUpsertion>);
 
 impl Controller {
-    /// Plans all changes of a user, or none. `random` becomes the cluster's key for decoys, if it has none.
+    /// Plans an AlterUserScramCredentials request. The changes to each user are atomic: either all apply or
+    /// none does.
+    ///
+    /// If the plan changes a credential and the cluster has no decoy key yet, `random` becomes that key. The
+    /// broker derives fake SCRAM credentials for unknown users from the decoy key.
     pub fn plan_alter_scram_credentials(
         &self,
         request: &AlterUserScramCredentialsRequest,
@@ -49,9 +55,10 @@ impl Controller {
         Plan { records, response: AlterUserScramCredentialsResponse { results, ..Default::default() } }
     }
 
-    /// Plans the first users, unless the cluster has ever had one: a user that was removed must not come back.
+    /// Plans the creation of the initial users. Plans nothing if the cluster has ever had a user, so that a
+    /// deleted user does not reappear.
     pub fn plan_first_users(&self, users: impl FnOnce() -> Vec<FirstUser>, random: Secret) -> Plan<()> {
-        // The key comes with the first user, and stays.
+        // The decoy key is written together with the first user and is never removed.
         let has_had_users = self.latest.security().decoy_key.is_some();
         let mut records = Vec::new();
         if !has_had_users && self.check_takes_security().is_ok() {
@@ -65,6 +72,7 @@ impl Controller {
         Plan { records, response: () }
     }
 
+    /// Validates all changes to one user and returns their records. The first invalid change rejects them all.
     fn plan_user(&self, user: &str, changes: Vec<Change<'_>>) -> Result<Vec<Record>, ApiError> {
         self.check_takes_security()?;
         check_user_name(user).map_err(|why| ApiError::new(ErrorCode::UnacceptableCredential, why))?;
@@ -98,6 +106,8 @@ impl Controller {
     }
 }
 
+/// Checks the iteration count, the salt length and the salted password length of `upsertion`, and builds the
+/// credential to store.
 fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Credential, ApiError> {
     let ScramCredentialUpsertion { iterations, salt, salted_password, .. } = upsertion;
     let why = if !ITERATIONS.contains(&iterations.cast_unsigned()) {
