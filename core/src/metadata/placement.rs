@@ -1,7 +1,8 @@
-//! Placement of new partitions on brokers: spread over all of them, and over racks first (KIP-36).
+//! Replica placement for new partitions. The controller uses [`ReplicaPlacer`] to spread replicas across all
+//! brokers, and across different racks where possible (KIP-36).
 //!
-//! The leader is an active broker. Fenced ones get replicas only if there are too few active ones, and are in sync
-//! once they are back, as in Kafka. Drained brokers get none.
+//! The leader is always an active broker. As in Kafka, fenced brokers receive replicas only if there are too
+//! few active brokers, and join the ISR after they return. Drained brokers receive no replicas.
 
 use super::MetadataImage;
 use super::controller::drained;
@@ -9,34 +10,42 @@ use crate::ids::BrokerId;
 use crate::sorted::SortedMap;
 use std::collections::VecDeque;
 
-/// The setting that says how many replicas a new partition has if its creator does not.
+/// The name of the broker setting that gives the replication factor for topics created without an explicit one.
 pub(super) const USUAL_FACTOR: &str = "default.replication.factor";
 
-/// More replicas than this nobody gets without asking for them.
+/// The upper bound of [`auto_replication_factor`]. A higher replication factor must be requested or configured
+/// explicitly.
 const USUAL_FACTOR_MAX: usize = 3;
 
-/// How many replicas a new partition has if neither its creator nor [`USUAL_FACTOR`] says: one on each broker, three at most, so that
-/// a cluster that has grown keeps what it is given. Kafka has one. Brokers that are away for a moment count.
+/// Returns the replication factor to use when neither the request nor `default.replication.factor` specifies
+/// one: the number of brokers that are not drained, up to three. Temporarily offline brokers count.
+///
+/// Kafka's default is 1. This default makes new topics redundant as soon as the cluster has grown.
 pub(super) fn usual_factor(image: &MetadataImage) -> i16 {
     let drained = drained(image);
     let brokers = image.brokers().filter(|(id, _)| !drained.contains(id)).count();
     i16::try_from(brokers.clamp(1, USUAL_FACTOR_MAX)).expect("at most three")
 }
 
-/// Places partitions one after the other.
+/// Chooses the brokers for the replicas of a topic's new partitions, round-robin and rack-aware.
 #[derive(Debug)]
 pub(super) struct Placement {
-    /// Active brokers with their racks, racks taking turns.
+    /// The active brokers that can lead new partitions, each with its rack, ordered so that the racks
+    /// alternate.
     brokers: Vec<(BrokerId, Option<String>)>,
-    /// The same of those that are fenced or stopping, or whose disks have a fault while others are well.
+    /// The brokers that receive replicas only if `brokers` has too few: fenced and stopping brokers, and
+    /// brokers with a disk fault while others are healthy. Each is paired with its rack, and the racks
+    /// alternate.
     absent: Vec<(BrokerId, Option<String>)>,
+    /// The number of drained brokers, for error messages.
     drained: usize,
+    /// The index in `brokers` of the leader of partition 0.
     start: usize,
 }
 
 impl Placement {
-    /// Placement on the image's active brokers, beginning at a place that `seed` decides, so that the first
-    /// partitions of many topics do not all end on the first broker.
+    /// Creates a placer for the brokers in `image`. `seed` selects the leader of partition 0, so that the first
+    /// partitions of many topics do not all land on the same broker.
     pub(super) fn new(image: &MetadataImage, seed: u64) -> Self {
         let drained = drained(image);
         let is_usable =
@@ -65,7 +74,8 @@ impl Placement {
         Self { brokers, absent, drained: drained.len(), start }
     }
 
-    /// The replicas of partition `index`, or why there are too few brokers.
+    /// Returns the replicas for partition `index`, leader first. The error explains why the replication factor
+    /// cannot be met.
     pub(super) fn replicas(&self, index: i32, replication_factor: i16) -> Result<Vec<BrokerId>, String> {
         let factor = usize::try_from(replication_factor)
             .map_err(|_| format!("{replication_factor} is not above 0."))?;
@@ -86,7 +96,7 @@ impl Placement {
         }
         let index = usize::try_from(index).expect("partition indexes are not negative");
         let leader = (self.start + index) % count;
-        // Every round over the brokers shifts the followers by one, so that they are not the same pairs again.
+        // Each full round over the brokers shifts the followers by one, so that leader and follower pairs vary.
         let shift = if count > 1 { index / count % (count - 1) } else { 0 };
         let followers = (0..count - 1).map(|i| (leader + 1 + (shift + i) % (count - 1)) % count);
         let mut order: Vec<usize> = std::iter::once(leader).chain(followers).collect();
@@ -97,7 +107,8 @@ impl Placement {
         Ok(present.chain(absent.take(factor.saturating_sub(count))).collect())
     }
 
-    /// Moves brokers forward whose racks have no replica yet, as far as `factor` goes.
+    /// Reorders `order`, a list of indexes into `brokers`, so that its first `factor` entries cover as many
+    /// different racks as possible. The leader stays first.
     fn racks_first(&self, order: &mut [usize], factor: usize) {
         for place in 1..factor {
             let rack = |at: usize| &self.brokers[at].1;
@@ -117,6 +128,7 @@ mod tests {
     use crate::metadata::{BrokerRegistration, BrokerState, Record};
     use crate::sorted::SortedSet;
 
+    /// Returns a placer with one broker for each entry of `racks`. An empty rack name makes the broker fenced.
     fn placement(racks: &[&str], seed: u64) -> Placement {
         let records: Vec<_> = racks
             .iter()
@@ -166,7 +178,7 @@ mod tests {
     #[test]
     fn fenced_brokers_fill_up_and_never_lead() {
         for index in 0..8 {
-            let replicas = placement(&["a", "", "b", ""], 3).replicas(index, 3).expect("there are four");
+            let replicas = placement(&["a", "", "b", ""], 3).replicas(index, 3).expect("there are four brokers");
             assert_eq!(replicas[0].0 % 2, 1, "{replicas:?}");
             assert_eq!(replicas[1].0 % 2, 1, "{replicas:?}");
             assert_eq!(replicas[2].0 % 2, 0, "{replicas:?}");

@@ -1,9 +1,10 @@
-//! The records of the metadata log: the controller's decisions, in their order.
+//! The records of the metadata log, which stores the controller's decisions in order.
 //!
-//! A record is one byte of version and then the enum in postcard, whose first bytes are the kind. Variants and fields
-//! are only added at the end, and old bytes stay readable: the tests keep the bytes of each kind.
+//! An encoded record is a version byte followed by the postcard encoding of [`Record`], which starts with the
+//! variant's index. New variants and fields may only be appended, so that existing logs stay readable. The
+//! tests pin the encoded bytes.
 //!
-//! Version 1 added fields at the end of the records that hold a [`PartitionState`] or a [`BrokerRegistration`].
+//! Version 1 appended fields to the records that contain a [`PartitionState`] or a [`BrokerRegistration`].
 
 use super::disks::DiskFault;
 use super::mirrors::MirrorRecord;
@@ -15,181 +16,196 @@ use crate::security::SecurityRecord;
 use crate::tier::Pointer;
 use serde::{Deserialize, Serialize};
 
-/// The version that [`Record::encode`] writes.
+/// The record format version that [`Record::encode`] writes as the first byte.
 const VERSION: u8 = 1;
 
-/// One decision of the controller.
+/// A record of the metadata log: one change to the cluster's metadata, decided by the controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Record {
-    /// The cluster's identity; the first record of every metadata log.
+    /// Sets the cluster id. This is the first record of every metadata log.
     Cluster {
-        /// 22 characters of base64, as Kafka's.
+        /// The cluster id: 22 base64 characters, as in Kafka.
         id: String,
     },
-    /// A new topic, still without partitions.
+    /// Creates a topic. Separate `Partition` records add its partitions.
     Topic { id: TopicId, name: String },
-    /// A topic ceased to exist, with its partitions and settings.
+    /// Deletes a topic, together with its partitions and settings.
     RemoveTopic { id: TopicId },
-    /// A new partition.
+    /// Adds a partition to an existing topic.
     Partition {
         partition: TopicPartition,
-        /// Who holds and leads it.
+        /// The new partition's initial replicas, ISR and leader.
         state: PartitionState,
     },
-    /// Leader, ISR or replicas of a partition changed.
+    /// Changes the leader, ISR or replicas of a partition.
     PartitionChange {
         partition: TopicPartition,
-        /// Who holds and leads it from now on.
+        /// The partition's complete state after the change.
         state: PartitionState,
     },
-    /// A setting was made or, without a value, unmade.
+    /// Sets a dynamic setting of a resource, or removes the setting if `value` is `None`.
     Config { resource: ConfigResource, name: String, value: Option<String> },
-    /// A client quota was set or, without a value, removed (KIP-546).
+    /// Sets a client quota, or removes it if `value` is `None` (KIP-546).
     ClientQuota { entity: QuotaEntity, key: String, value: Option<f64> },
-    /// A broker's process announced itself. It is fenced until a `BrokerChange` says otherwise.
+    /// Registers a broker process. A newly registered broker is fenced until a `BrokerChange` record unfences
+    /// it.
     RegisterBroker {
-        /// Which broker.
+        /// The id of the registering broker.
         id: BrokerId,
-        /// How it is reached and who it is.
+        /// The broker's endpoints, epoch, incarnation and supported features.
         registration: BrokerRegistration,
     },
-    /// A broker was fenced or unfenced, or is about to stop.
+    /// Fences a broker, unfences it, or marks it as shutting down.
     BrokerChange {
-        /// Which broker.
+        /// The id of the broker whose state changes.
         id: BrokerId,
-        /// Of which registration; a change of an older one is void.
+        /// The broker epoch that the change applies to. A change for an earlier registration is ignored.
         epoch: BrokerEpoch,
-        /// Whether it may lead and be in an ISR.
+        /// The broker's new state, which decides whether it may lead partitions and be in an ISR.
         state: BrokerState,
     },
-    /// A broker is gone for good.
+    /// Permanently removes a broker's registration.
     UnregisterBroker {
-        /// Which broker.
+        /// The id of the broker to unregister.
         id: BrokerId,
-        /// Of which registration.
+        /// The broker epoch of the registration to remove.
         epoch: BrokerEpoch,
     },
-    /// All producer ids below are given out.
+    /// Marks all producer ids below `next` as allocated.
     ProducerIds {
-        /// The next one to give out.
+        /// The lowest producer id that has not been allocated yet.
         next: ProducerId,
     },
-    /// A feature's finalized level (KIP-584); 0 removes it.
+    /// Sets the finalized level of a feature (KIP-584). Level 0 removes the feature.
     Feature {
-        /// Such as `metadata.version`.
+        /// The name of the feature, such as `metadata.version`.
         name: String,
         level: i16,
     },
-    /// A replica's log failed, or was made anew after it had. It is failed no more, either, once its broker has
-    /// another registration or the replica is removed.
+    /// Marks a replica's log as failed, or as healthy after it was recreated or reopened. A failure is also
+    /// cleared when the broker registers with a new epoch or the replica is removed.
     ReplicaHealth {
         partition: TopicPartition,
-        /// On which broker.
+        /// The broker that hosts the replica.
         broker: BrokerId,
-        /// Of which registration; a change of an older one is void.
+        /// The broker epoch that the report applies to. A report for an earlier registration is ignored.
         epoch: BrokerEpoch,
-        /// Whether it can neither lead nor be in an ISR.
+        /// Whether the replica's log has failed. A failed replica can neither lead nor be in the ISR.
         is_failed: bool,
-        /// How often that has changed under the registration: what was said before is void.
+        /// The number of times that the replica's health has changed under this broker epoch. It orders the
+        /// broker's reports: a higher number supersedes a lower one.
         change: u32,
     },
-    /// A rule, a credential or a token changed; from [`FORMAT_SECURITY`](super::FORMAT_SECURITY) on.
+    /// Changes an ACL, a SCRAM credential or a delegation token. Requires metadata level
+    /// [`FORMAT_SECURITY`](super::FORMAT_SECURITY).
     Security(SecurityRecord),
-    /// The object store holds something else of a partition; from [`FORMAT_TIERING`](super::FORMAT_TIERING) on.
+    /// Updates a partition's manifest pointer, which describes the partition's data in the object store.
+    /// Requires metadata level [`FORMAT_TIERING`](super::FORMAT_TIERING).
     Pointer {
         partition: TopicPartition,
-        /// What it holds from now on.
+        /// The partition's new manifest pointer.
         pointer: Pointer,
     },
-    /// See [`MetadataImage::store_mark`](super::MetadataImage::store_mark); from the same level on.
+    /// Sets the random number that identifies this cluster to its object store; see
+    /// [`MetadataImage::store_mark`](super::MetadataImage::store_mark). Requires metadata level
+    /// [`FORMAT_TIERING`](super::FORMAT_TIERING).
     StoreMark {
-        /// A random number.
+        /// A random number that distinguishes this cluster from other clusters with the same cluster id.
         mark: u64,
     },
-    /// The records before it have restored a whole cluster from the object store; from the same level on.
+    /// Ends a batch that restored an entire cluster from the object store, or records that the cluster has
+    /// reclaimed its store. Requires metadata level [`FORMAT_TIERING`](super::FORMAT_TIERING).
     Restored {
-        /// The claim on the store that the restore has made.
+        /// The generation of the ownership marker under which the cluster now owns the object store.
         generation: u32,
     },
-    /// A mirror or one of its topics changed; from [`FORMAT_MIRRORS`](super::FORMAT_MIRRORS) on.
+    /// Changes a mirror or one of its topics. Requires metadata level
+    /// [`FORMAT_MIRRORS`](super::FORMAT_MIRRORS).
     Mirror(MirrorRecord),
-    /// A broker's disk has a fault, or is well again; from level 7 on.
+    /// Records that a broker's disk has a fault or has recovered. Requires metadata level 7.
     DiskHealth {
         broker: BrokerId,
-        /// Of which registration; a change of an older one is void.
+        /// The broker epoch that the report applies to. A report for an earlier registration is ignored.
         epoch: BrokerEpoch,
-        /// The fault; `None` if it is well.
+        /// The disk's fault, or `None` if the disk is healthy.
         fault: Option<DiskFault>,
     },
-    /// The cluster's lease on its object store changed; from level 7 on.
+    /// Replaces the state of the cluster's lease on its object store. Requires metadata level 7.
     StoreLease(StoreLease),
 }
 
-/// Who holds and leads a partition.
+/// A partition's replica assignment, ISR, leader and epochs, as stored in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionState {
-    /// Who holds a copy, the preferred leader first.
+    /// The brokers assigned to host the partition, with the preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// Whose copies are complete.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// Who left the ISR while it was below `min.insync.replicas` and may lead nevertheless (KIP-966).
+    /// The eligible leader replicas (KIP-966): replicas outside the ISR that can still be elected safely,
+    /// because they left while the ISR was below `min.insync.replicas`.
     pub elr: Vec<BrokerId>,
-    /// Who leads; `None` while nobody can.
+    /// The partition's leader, or `None` while no replica can lead.
     pub leader: Option<BrokerId>,
-    /// Rises with every election.
+    /// The leader epoch, which increases with every election.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with every change.
+    /// The partition epoch, which increases with every change of this state.
     pub partition_epoch: PartitionEpoch,
-    /// Replicas that a reassignment adds and that are not in sync yet (KIP-455). They are in `replicas`, too.
+    /// The replicas that an ongoing reassignment is adding (KIP-455). `replicas` lists them too.
     pub adding: Vec<BrokerId>,
-    /// Replicas that go once the reassignment is complete. They are in `replicas`, too.
+    /// The replicas that an ongoing reassignment will remove when it completes. `replicas` lists them too.
     pub removing: Vec<BrokerId>,
-    /// Who led last, while nobody leads: the first to be asked when nobody is known to be complete (KIP-966).
+    /// The most recent leader, set only while the partition has no leader. It is the first candidate in an
+    /// election from the ELR and in an unclean election (KIP-966).
     pub last_leader: Option<BrokerId>,
 }
 
-/// How a broker is reached and who it is.
+/// A registered broker's identity, endpoints, state and supported features, as stored in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRegistration {
-    /// Drawn anew by every process (KIP-380).
+    /// The incarnation id, which each broker process generates when it starts (KIP-380).
     pub incarnation: [u8; 16],
-    /// Drawn by the controller, rising.
+    /// The broker epoch. The controller assigns a higher one to each new registration.
     pub epoch: BrokerEpoch,
-    /// One for each listener that clients may use.
+    /// The advertised address of each listener that clients may use.
     pub endpoints: Vec<Endpoint>,
-    /// `broker.rack`
+    /// The broker's rack, from `broker.rack`.
     pub rack: Option<String>,
-    /// Whether it may lead and be in an ISR.
+    /// The broker's state, which decides whether it may lead partitions and be in an ISR.
     pub state: BrokerState,
-    /// Its data directory; all zeroes if it registered before there were any.
+    /// The id of the broker's data directory, or all zeroes if the registration predates directory ids.
     pub directory_id: [u8; 16],
-    /// The levels of features that it can serve (KIP-584).
+    /// The range of levels that the broker supports for each feature (KIP-584).
     pub features: Vec<FeatureRange>,
 }
 
-/// The levels of a feature that a broker can serve.
+/// The inclusive range of levels that a broker supports for one feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureRange {
-    /// Such as `metadata.version`.
+    /// The name of the feature, such as `metadata.version`.
     pub name: String,
-    /// The lowest.
+    /// The lowest supported level of the feature.
     pub min: i16,
-    /// The highest.
+    /// The highest supported level of the feature.
     pub max: i16,
 }
 
-/// Whether a broker may lead and be in an ISR.
+/// The state of a registered broker. Only an active broker may lead partitions and be in an ISR.
+///
+/// - `Fenced` to `Active`: a heartbeat shows that the broker has caught up with the metadata. Every new
+///   registration starts as `Fenced`.
+/// - `Active` to `Stopping`: a heartbeat requests a controlled shutdown.
+/// - `Active` or `Stopping` to `Fenced`: the broker's session expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrokerState {
-    /// It may not: it has just registered, or nothing was heard of it.
+    /// The broker may neither lead nor be in an ISR, because it has just registered or its session has expired.
     Fenced,
-    /// It may.
+    /// The broker may lead partitions and be in an ISR.
     Active,
-    /// It leads no more, as it is about to stop.
+    /// The broker is in a controlled shutdown and no longer leads any partition.
     Stopping,
 }
 
-/// Where a listener of a broker is reached.
+/// The advertised address of one of a broker's listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// The listener's name.
@@ -200,49 +216,51 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// What a setting belongs to.
+/// The resource that a dynamic setting applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
-    /// A topic, by its id: a topic of the same name made later has none of its settings.
+    /// A topic, identified by id so that a later topic with the same name does not inherit the settings.
     Topic(TopicId),
-    /// One broker.
+    /// A single broker, whose settings override the cluster-wide defaults.
     Broker(BrokerId),
-    /// All brokers that do not set it themselves.
+    /// The cluster-wide defaults, which apply to every broker that does not override them.
     BrokerDefault,
-    /// A group, which need not exist.
+    /// A group, identified by its group id. The group does not have to exist.
     Group(String),
-    /// A subscription of clients' metrics (KIP-714), from [`FORMAT_CLIENT_METRICS`](super::features::FORMAT_CLIENT_METRICS) on.
+    /// A client metrics subscription, identified by name (KIP-714). Requires metadata level
+    /// [`FORMAT_CLIENT_METRICS`](super::features::FORMAT_CLIENT_METRICS).
     ClientMetrics(String),
 }
 
-/// Whom a quota is for: entity types (`user`, `client-id`, `ip`) with names; no name is the type's default.
+/// The clients that a quota applies to, as pairs of entity type (`user`, `client-id` or `ip`) and name. A name
+/// of `None` selects the default for that type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity(pub Vec<(String, Option<String>)>);
 
-/// Why bytes are no record.
+/// An error from decoding a metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// There are none.
+    /// The input contains no bytes.
     #[error("an empty metadata record")]
     Empty,
-    /// Written by a newer release.
+    /// The record has this unsupported format version, so a newer release wrote it.
     #[error(
         "a metadata record of version {0}, and this release reads versions up to \
          {VERSION}"
     )]
     Version(u8),
-    /// Of an unknown kind, cut off, or followed by more.
+    /// The record has an unknown type, is truncated, or has trailing bytes.
     #[error("a metadata record that cannot be read")]
     Malformed,
 }
 
 impl Record {
-    /// The bytes that are kept in the log.
+    /// Encodes the record for storage in the metadata log.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_extend(self, vec![VERSION]).expect("records have nothing that postcard cannot write")
     }
 
-    /// The record of these bytes.
+    /// Decodes a record from the metadata log. Accepts the current format version and all earlier ones.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let (version, body) = bytes.split_first().ok_or(RecordError::Empty)?;
         if *version > VERSION {
@@ -262,7 +280,8 @@ impl Record {
     }
 }
 
-/// What version 1 added at the end of a record of this kind, as it is where there is nothing of it.
+/// Returns the bytes to append to the `body` of a version 0 record so that it decodes as version 1. They encode
+/// empty values for the fields that version 1 added.
 fn tail_since_version_0(body: &[u8]) -> &'static [u8] {
     match body.first() {
         // Partition and PartitionChange: no replica is added or removed, and no last leader is known.
@@ -274,7 +293,7 @@ fn tail_since_version_0(body: &[u8]) -> &'static [u8] {
 }
 
 impl PartitionState {
-    /// A new partition of these replicas: the first that can leads.
+    /// Creates the state of a new partition. The first member of `isr` becomes the leader.
     pub fn new(replicas: Vec<BrokerId>, isr: Vec<BrokerId>) -> Self {
         let leader = isr.first().copied();
         Self {
@@ -290,23 +309,26 @@ impl PartitionState {
         }
     }
 
-    /// Whether a reassignment is under way (KIP-455).
+    /// Whether a reassignment of the partition is in progress (KIP-455).
     pub fn is_reassigned(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// Whether any replica is out of sync, even one that a reassignment still adds.
+    /// Whether any replica is outside the ISR, including replicas that a reassignment is still adding.
     pub fn is_under_replicated(&self) -> bool {
         self.isr.len() < self.replicas.len()
     }
 
-    /// Whether a replica is missed. Those that a reassignment adds are not missed yet (KIP-455).
+    /// Whether any replica is outside the ISR, ignoring replicas that a reassignment is still adding (KIP-455).
     pub fn lacks_replica(&self) -> bool {
         self.replicas.iter().any(|replica| !self.isr.contains(replica) && !self.adding.contains(replica))
     }
 
-    /// Whether this state has a new leader who may lack records that were acknowledged: neither ISR nor ELR of the
-    /// state before had it. The leader that completes a reassignment came into the ISR with the same change.
+    /// Whether the change from `before` to this state elected a leader that may lack acknowledged records,
+    /// because it was in neither the previous ISR nor the previous ELR.
+    ///
+    /// A change that completes a reassignment does not count: its new leader joined the ISR in that same
+    /// change.
     pub fn is_unclean_election(&self, before: &Self) -> bool {
         let is_new = |leader: &BrokerId| before.leader != Some(*leader);
         let completes_reassignment = before.is_reassigned() && !self.is_reassigned();
@@ -315,12 +337,12 @@ impl PartitionState {
             .is_some_and(|leader| !before.isr.contains(&leader) && !before.elr.contains(&leader))
     }
 
-    /// Who should lead: the first of the replicas.
+    /// Returns the preferred leader, which is the first replica.
     pub(crate) fn preferred_leader(&self) -> Option<BrokerId> {
         self.replicas.first().copied()
     }
 
-    /// The state after `leader` was elected.
+    /// Returns a copy of this state with `leader` as the leader and both epochs incremented.
     #[must_use]
     pub fn elect(&self, leader: BrokerId) -> Self {
         Self {
@@ -333,18 +355,18 @@ impl PartitionState {
 }
 
 impl BrokerRegistration {
-    /// Where the broker is reached by clients of this listener.
+    /// Returns the broker's advertised address for `listener`. Listener names are case-insensitive.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.listener.eq_ignore_ascii_case(listener))
     }
 
-    /// Whether it may lead and be in an ISR.
+    /// Whether the broker is active, and so may lead partitions and be in an ISR.
     pub fn is_active(&self) -> bool {
         self.state == BrokerState::Active
     }
 }
 
-/// A partition of a topic.
+/// Builds a [`TopicPartition`] from a topic id and a raw partition index.
 pub(super) const fn at(topic_id: TopicId, partition: i32) -> TopicPartition {
     TopicPartition { topic_id, partition: PartitionIndex(partition) }
 }
@@ -357,7 +379,7 @@ mod tests {
     use crate::tier::{ObjectId, OldestPiece, PointerKind};
     use crate::time::Timestamp;
 
-    /// One of each kind.
+    /// Returns sample records, in the order of their expected encodings in `GOLDEN`.
     pub(crate) fn samples() -> Vec<Record> {
         let id = TopicId([7; 16]);
         let broker = BrokerId(1);
@@ -467,7 +489,8 @@ mod tests {
         bytes.iter().map(|b| format!("{b:02x}")).collect()
     }
 
-    /// Bytes on the disks of released versions. Lines are added here, never changed. Of version 0:
+    /// The hex encodings of the sample records in format version 0, as released versions wrote them to disk.
+    /// Never change an existing line.
     const GOLDEN_0: &[&str] = &[
         "00000163",
         "0001{7}0174",
@@ -483,7 +506,8 @@ mod tests {
         "000b016602",
     ];
 
-    /// And of version 1.
+    /// The hex encodings of the sample records in format version 1. Add lines, but never change an existing
+    /// one.
     const GOLDEN: &[&str] = &[
         "01000163",
         "0101{7}0174",
@@ -508,6 +532,8 @@ mod tests {
         "0113 0105 0106 0109",
     ];
 
+    /// Expands a golden line to plain hex: removes spaces, and replaces a placeholder such as `{7}` with 16
+    /// bytes of that value.
     fn golden(line: &str) -> String {
         let ids = [("{7}", "07"), ("{8}", "08"), ("{9}", "09")];
         ids.iter().fold(line.replace(' ', ""), |line, (id, byte)| line.replace(id, &byte.repeat(16)))
@@ -570,7 +596,7 @@ mod tests {
             bytes.truncate(bytes.len() - 2);
             assert_eq!(Record::decode(&bytes), Err(RecordError::Malformed), "{record:?}");
         }
-        // a length of 2^63 of which nothing follows
+        // A string length of about 2^63 with no data after it.
         assert_eq!(
             Record::decode(&[0, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]),
             Err(RecordError::Malformed)

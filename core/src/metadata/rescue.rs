@@ -1,11 +1,13 @@
-//! The metadata with which one surviving node begins a new quorum, after a majority of the voters is lost.
+//! Builds the metadata with which one surviving node starts a new quorum after a majority of the voters is
+//! lost.
 //!
-//! The lost quorum may have decided more than the survivor knows, and other nodes and clients may remember that. So every
-//! counter that fences leaps beyond what can have been given out: offsets (and with them broker epochs), leader and partition
-//! epochs, producer ids, and the quorum's own epoch ([`crate::quorum::recovery_epoch`]).
+//! The lost quorum may have committed records that the survivor never received, and other nodes and clients may
+//! have seen them. Every counter used for fencing therefore jumps past any value that the lost quorum could
+//! have issued: offsets (and with them broker epochs), leader and partition epochs, producer ids, and the
+//! quorum's own epoch ([`crate::quorum::recovery_epoch`]).
 //!
-//! Nobody leads at first. The replicas that were in sync stay eligible, so each partition is led again by a complete replica as
-//! soon as its broker registers.
+//! Initially no partition has a leader. The replicas that were in sync stay eligible, so each partition gets a
+//! leader with all committed records as soon as such a replica's broker registers.
 
 use super::image::MetadataImage;
 use super::records::{BrokerState, ConfigResource, PartitionState, Record, at};
@@ -17,50 +19,59 @@ use crate::quorum::recovery_slot;
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
+/// The base amount by which a quorum recovery advances the metadata offset.
 const OFFSET_LEAP: i64 = 1 << 32;
+/// The base amount by which a quorum recovery advances each leader epoch.
 const LEADER_EPOCH_LEAP: i32 = 10_000;
-/// Every election raises the partition epoch, too, so this is the larger one.
+/// The base amount by which a quorum recovery advances each partition epoch. It exceeds the jump of the leader
+/// epoch because every election also increments the partition epoch.
 const PARTITION_EPOCH_LEAP: i32 = 100_000;
+/// The base amount by which a quorum recovery advances the next producer id.
 const PRODUCER_ID_LEAP: i64 = 1 << 24;
 
-/// The node that begins a new quorum.
+/// The node that starts a new metadata quorum after a majority of the voters is lost.
 #[derive(Clone, Debug)]
 pub struct Survivor<'a> {
     pub id: BrokerId,
     /// The other voters of the lost quorum.
     pub lost_voters: &'a [BrokerId],
-    /// The logs on its disk, if a part of its own metadata is damaged. Whole metadata know all logs that are to stay.
+    /// The partition logs on the node's disk if its metadata is partly damaged, and empty otherwise. Intact
+    /// metadata already lists every log that must be retained.
     pub logs: &'a [FoundPartition],
-    /// The time, if the damage has taken the beginning of the metadata: then nothing tells which producer ids were given out.
+    /// The current time if damage destroyed the start of the node's metadata, and `None` otherwise. The
+    /// allocated producer ids are unknown in that case, so the clock supplies a safe lower bound for new ones.
     pub begins_anew_at: Option<Timestamp>,
 }
 
-/// A partition's log on the survivor's disk.
+/// A partition's log on the surviving node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundPartition {
-    /// The name of its topic.
+    /// The name of the topic that the log belongs to.
     pub topic: String,
     pub id: TopicPartition,
-    /// The leader epoch of its last batch.
+    /// The leader epoch of the log's last batch.
     pub last_epoch: LeaderEpoch,
 }
 
-/// The metadata of the new quorum.
+/// The result of a quorum recovery: the initial metadata of the new quorum.
 #[derive(Clone, Debug)]
 pub struct Rescued {
-    /// To be stored as a snapshot.
+    /// The new quorum's metadata image, which the caller must store as a snapshot.
     pub image: MetadataImage,
-    /// Topics that were rebuilt from their logs. Their settings are lost, and they keep all records until those are set again.
+    /// The names of the topics that were rebuilt from their logs. Their settings are lost, so they retain all
+    /// records until an operator configures them again.
     pub rebuilt_topics: Vec<String>,
 }
 
 impl Survivor<'_> {
-    /// If an operator recovers two nodes, their histories share no epoch and no producer id.
+    /// Returns the node-specific multiplier for all counter jumps. If an operator recovers the quorum from two
+    /// nodes, the different multipliers keep the two histories from sharing an epoch or a producer id.
     const fn leap_factor(&self) -> i32 {
         1 + recovery_slot(self.id)
     }
 
-    /// Makes the metadata of the new quorum from what is `known` of the lost one.
+    /// Builds the new quorum's metadata from `last_known`, the survivor's latest image of the lost quorum's
+    /// metadata.
     pub fn rescue(&self, known: &MetadataImage) -> Rescued {
         let mut image = known.clone();
         let rebuilt_topics = self.adopt_logs(&mut image);
@@ -75,7 +86,8 @@ impl Survivor<'_> {
             }
         }
         records.extend(self.lost_voters.iter().map(|id| vote_is_owed(*id)));
-        // No cluster gives out a producer id every millisecond since 1970.
+        // No cluster has allocated one producer id per millisecond since 1970, so the time is a safe lower
+        // bound.
         let by_clock = self.begins_anew_at.map_or(0, |now| now.0);
         let given_out = image.next_producer_id().max(image.producer_id_floor()).0.max(by_clock);
         let next = ProducerId(given_out + PRODUCER_ID_LEAP * i64::from(self.leap_factor()));
@@ -83,12 +95,15 @@ impl Survivor<'_> {
         let mut image = image.replayed(&records);
         image.pass(OFFSET_LEAP * i64::from(self.leap_factor()));
         image.assert_invariants();
-        assert!(image.is_recovered_since(known), "nodes can tell that the quorum was recovered");
+        assert!(image.is_recovered_since(known), "the offset jump must let nodes detect the quorum recovery");
         Rescued { image, rebuilt_topics }
     }
 
-    /// A partition that waits for one of its complete replicas. Lost voters count only if nobody else was in sync: an eligible
-    /// replica that never returns would keep the survivor from leading after a power cut.
+    /// Returns `state` with no leader, an empty ISR and advanced epochs. The former ISR and ELR members form
+    /// the new ELR.
+    ///
+    /// Lost voters stay eligible only if no other replica was in sync: an eligible replica that never returns
+    /// would prevent the survivor from leading after a power loss.
     fn without_leader(&self, state: &PartitionState) -> PartitionState {
         let is_complete = |id: &BrokerId| state.isr.contains(id) || state.elr.contains(id);
         let complete = state.replicas.iter().copied().filter(is_complete);
@@ -105,17 +120,18 @@ impl Survivor<'_> {
         }
     }
 
-    /// Gives each log on the disk a place in the metadata, because a broker deletes the logs that have none. Answers the topics
-    /// that it had to create.
+    /// Adds each log on the survivor's disk to `image`, because a broker deletes logs that the metadata does
+    /// not assign to it. Returns the names of the topics that had to be created.
     fn adopt_logs(&self, image: &mut MetadataImage) -> Vec<String> {
         let mut rebuilt = Vec::new();
         let logs: SortedMap<TopicPartition, &FoundPartition> =
             self.logs.iter().map(|log| (log.id, log)).collect();
-        // In the order of the partitions, which a topic has without gaps.
+        // Iterate in partition order, because a topic's partition indexes must have no gaps.
         for log in logs.values() {
             let topic_id = log.id.topic_id;
             if image.topic_by_id(topic_id).is_none() {
-                // The topic that had this name was deleted since: both would have the same directories.
+                // The earlier topic with this name must have been deleted, because both would use the same
+                // directories.
                 if let Some(id) = image.topic(&log.topic).map(|earlier| earlier.id) {
                     image.replay(&Record::RemoveTopic { id });
                 }
@@ -128,7 +144,7 @@ impl Survivor<'_> {
                 state.leader_epoch = state.leader_epoch.max(log.last_epoch);
                 image.replay(&Record::Partition { partition: at(topic_id, index), state });
             }
-            let mut state = image.partition(log.id).expect("it was there, or is created above").clone();
+            let mut state = image.partition(log.id).expect("the partition existed or was created above").clone();
             if !state.replicas.contains(&self.id) {
                 state.replicas.push(self.id);
             }
@@ -140,7 +156,9 @@ impl Survivor<'_> {
         rebuilt
     }
 
-    /// A topic whose settings are unknown. The defaults of the brokers might delete its records.
+    /// Returns the records that recreate a topic whose settings are lost. A coordinator's internal topic gets
+    /// its standard settings. Any other topic gets unlimited retention, because the broker defaults might
+    /// delete its records.
     fn topic_records(&self, image: &MetadataImage, name: &str, id: TopicId) -> Vec<Record> {
         let settings = match InternalTopic::of(name, id) {
             Some(InternalTopic::Coordinated(topic)) => {
@@ -163,7 +181,8 @@ impl Survivor<'_> {
 }
 
 impl MetadataImage {
-    /// Whether the quorum was recovered between these images. If so, `before` may know things that this image never did.
+    /// Whether a quorum recovery happened between `before` and this image. If so, `before` may contain changes
+    /// that are missing from this image's history.
     pub fn is_recovered_since(&self, before: &Self) -> bool {
         self.offset().0 - before.offset().0 >= OFFSET_LEAP / 2
     }
@@ -179,7 +198,7 @@ mod tests {
         ids.iter().copied().map(BrokerId).collect()
     }
 
-    /// The topic `orders`, with a partition for each ISR.
+    /// Returns an image with the topic `orders`, which has one partition for each ISR in `isrs`.
     fn known(isrs: &[&[i32]]) -> MetadataImage {
         let mut image = MetadataImage::default();
         image.replay(&Record::Topic { id: ORDERS, name: "orders".to_owned() });
@@ -215,7 +234,7 @@ mod tests {
         assert!(rescued.is_recovered_since(&ahead));
         let changes = rescued.changes_since(&ahead);
         assert!(!changes.iter().any(|record| matches!(record, Record::RemoveTopic { .. })), "{changes:?}");
-        // The replay asserts that epochs and producer ids rise.
+        // The replay asserts that epochs and producer ids increase.
         assert_eq!(ahead.replayed(&changes).partition(at(ORDERS, 0)), rescued.partition(at(ORDERS, 0)));
     }
 

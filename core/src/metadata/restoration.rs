@@ -1,7 +1,8 @@
-//! What `highwater restore` and the active controller say to each other.
+//! The messages that `highwater restore` exchanges with the active controller.
 //!
-//! The command asks for a [`Survey`] of the cluster, plans a [`Restoration`] from a backup (`highwater_tier::restore`), and sends
-//! it. The controller checks it like any other input from a client, and commits it as one batch.
+//! The command requests a [`RestoreTargetSummary`] of the cluster, builds a [`Restoration`] from a backup
+//! (`highwater_tier::restore`), and sends it. The controller validates it like any other client input, and
+//! commits it as one batch.
 
 use super::{ConfigResource, MetadataImage, Record};
 use crate::config::ConfigMap;
@@ -12,16 +13,20 @@ use crate::time::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The most bytes of a restoration, and of its metadata records. One batch has to fit into a frame between controllers.
+/// The maximum size of an encoded [`Restoration`], and of the metadata records that it produces. The records
+/// form one batch, which must fit into a frame between controllers.
 pub const RESTORATION_BYTES_MAX: usize = 12 << 20;
 
-/// How far producer ids leap for each restore. No cluster gives out as many between a backup and its loss.
+/// The amount by which each restore advances the next producer id. No cluster allocates this many ids between
+/// its last backup and its loss.
 pub const PRODUCER_ID_LEAP: i64 = 1 << 32;
 
-/// Among how many ranges of producer ids a cluster with a store chooses. All ids stay below 2^53, which JSON readers need.
+/// The number of producer id ranges from which a cluster with an object store picks one at random. All ids stay
+/// below 2^53, so that JSON readers can represent them.
 const PRODUCER_ID_RANGES: u64 = 1 << 19;
 
-/// The settings of all brokers that belong to the new cluster: its store, and its ways in.
+/// Prefixes of the cluster-wide broker settings that a restore skips. They configure the new cluster's own
+/// object store, listeners and authentication.
 const NOT_RESTORED: [&str; 7] = [
     "highwater.tiering.",
     "rsm.config.",
@@ -32,120 +37,132 @@ const NOT_RESTORED: [&str; 7] = [
     "delegation.token.",
 ];
 
-/// These begin like settings of the store, but say what is uploaded and how long it is kept.
+/// The tiering settings that a restore copies although their prefix is excluded. They control what is uploaded
+/// and how long it is retained, not which store is used.
 const RESTORED: [&str; 3] =
     ["highwater.tiering.backup", "highwater.tiering.interval.ms", "highwater.tiering.delete.delay.ms"];
 
-/// The cluster that is to take a restore.
+/// A summary of the target cluster of a restore. The active controller sends it to `highwater restore`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
     pub cluster_id: String,
-    /// See [`MetadataImage::store_mark`].
+    /// The random number that identifies the cluster to its object store. See [`MetadataImage::store_mark`].
     pub store_mark: Option<u64>,
-    /// See [`MetadataImage::restored_generation`].
+    /// The generation of the ownership marker under which the cluster was restored, or 0 if it never was. See
+    /// [`MetadataImage::restored_generation`].
     pub restored_generation: u32,
-    /// The end of its metadata log.
+    /// The end offset of the cluster's metadata log.
     pub metadata_offset: Offset,
-    /// `highwater.tiering.url`
+    /// The URL of the cluster's object store (`highwater.tiering.url`), if it has one.
     pub store_url: Option<String>,
-    /// The generation and the mark of the newest claim that the active controller has read in its store.
+    /// The generation and store mark of the newest ownership marker that the active controller has read from
+    /// the object store.
     pub claim: Option<(u32, u64)>,
-    /// `highwater.tiering.metadata.interval.ms`
+    /// The interval between metadata backups (`highwater.tiering.metadata.interval.ms`).
     pub backup_interval_ms: u64,
-    /// `highwater.tiering.delete.delay.ms`
+    /// The delay before unused objects are deleted from the store (`highwater.tiering.delete.delay.ms`).
     pub delete_delay_ms: u64,
-    /// Whether it compacts a topic that has no `cleanup.policy`.
+    /// Whether the cluster compacts topics that do not set `cleanup.policy`.
     pub compacts_by_default: bool,
-    /// Its brokers and voters that do not run.
+    /// The cluster's brokers and voters that are not running.
     pub absent_nodes: Vec<BrokerId>,
     pub topics: Vec<PresentTopic>,
 }
 
-/// A topic of a [`Survey`].
+/// A topic that already exists in the target cluster of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PresentTopic {
     pub id: TopicId,
     pub name: String,
-    /// Whether the cluster has it for itself.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
 }
 
-/// What a cluster is to take from a backup.
+/// The payload of a restore request: the topics and other metadata from a backup that the controller is to add
+/// to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Restoration {
-    /// For a whole cluster, the generation of the store that the new one has claimed. Without it, there are topics alone.
+    /// For a full-cluster restore, the generation of the ownership marker that the new cluster holds on the
+    /// object store. `None` restores only topics.
     pub generation: Option<u32>,
     pub topics: Vec<RestoredTopic>,
-    /// Default settings, settings of groups, quotas, users and ACLs: see [`is_restored`].
+    /// The backup's records of broker defaults, group settings, quotas, users and ACLs. Each must satisfy
+    /// [`is_restorable`].
     pub records: Vec<Record>,
-    /// No producer of a lost cluster has this id or a higher one.
+    /// An upper bound on the lost cluster's producer ids: none of its producers has this id or a higher one.
     pub next_producer_id: ProducerId,
-    /// They follow the other fields, where earlier releases neither write nor read them.
+    /// The inputs for comparing the old cluster's settings with the new cluster's. They are encoded separately
+    /// after the other fields, where earlier releases neither write nor read them.
     #[serde(skip)]
     pub terms: Terms,
 }
 
-/// What the controller needs to compare the old cluster with its own.
+/// The inputs that the controller needs to compare the settings of the backed-up cluster with its own during a
+/// restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// See [`MetadataImage::known_defaults`].
+    /// The broker defaults of the backed-up cluster, as far as the backup records them. See
+    /// [`MetadataImage::known_defaults`].
     pub old_defaults: ConfigMap,
-    /// The time by which the records' ages are judged.
+    /// The time against which the age of restored records is compared with their retention. `None` skips the
+    /// retention check.
     pub now: Option<Timestamp>,
-    /// Whether the operator accepts that ACLs are not enforced, or that offsets expire sooner.
+    /// Whether the operator accepts a restore into a cluster that does not enforce ACLs, or that expires
+    /// committed offsets sooner.
     pub allows_weaker: bool,
 }
 
 /// A topic of a [`Restoration`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoredTopic {
-    /// The id that it had. The names of its objects contain it.
+    /// The topic's original id, which is part of the names of its objects in the store.
     pub id: TopicId,
-    /// The name that it gets.
+    /// The name under which the topic is restored.
     pub name: String,
-    /// How many replicas each partition had.
+    /// The topic's replication factor in the backup.
     pub replication_factor: i16,
-    /// Its own settings.
+    /// The topic-level settings, without inherited defaults.
     pub settings: ConfigMap,
-    /// Its partitions, 0 and on.
+    /// The topic's partitions, in index order from 0.
     pub partitions: Vec<RestoredPartition>,
 }
 
 /// A partition of a [`RestoredTopic`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoredPartition {
-    /// The epoch of its first leader, above all that it had before.
+    /// The restored partition's initial leader epoch, which is higher than all its epochs in the old cluster.
     pub leader_epoch: LeaderEpoch,
-    /// Its records in the store. Without a pointer it is empty.
+    /// The manifest pointer to the partition's records in the object store. `None` restores an empty partition.
     pub pointer: Option<Pointer>,
 }
 
 impl Survey {
-    /// The bytes of the response.
+    /// Encodes the summary for the response to `highwater restore`.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("postcard can write all of it").into()
+        postcard::to_allocvec(self).expect("postcard can encode every field").into()
     }
 
-    /// Reads what [`Survey::encode`] has written.
+    /// Decodes the output of [`RestoreTargetSummary::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 }
 
 impl Restoration {
-    /// The bytes of the request.
+    /// Encodes the restoration for the request to the controller.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(&(self, &self.terms)).expect("postcard can write all of it").into()
+        postcard::to_allocvec(&(self, &self.terms)).expect("postcard can encode every field").into()
     }
 
-    /// Reads what [`Restoration::encode`] has written.
+    /// Decodes the output of [`Restoration::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (restoration, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
         let terms = if rest.is_empty() { Terms::default() } else { postcard::from_bytes(rest).ok()? };
         Some(Self { terms, ..restoration })
     }
 
-    /// The ACLs of a cluster that has the `present` ones and takes this restoration.
+    /// Returns the ACLs that a cluster would have after this restore: the `existing` ACLs plus those from the
+    /// backup.
     pub fn acls_beside(&self, present: &Acls) -> Acls {
         let mut acls = present.clone();
         for record in &self.records {
@@ -157,9 +174,11 @@ impl Restoration {
     }
 }
 
-/// Whether this record of a backup comes along as it is. Topics come as [`RestoredTopic`]s.
+/// Whether a restore copies this metadata record from a backup unchanged. Topics are restored separately, as
+/// [`RestoredTopic`]s.
 ///
-/// The old brokers and their own settings do not, nor do the features. Delegation tokens were given to sessions of the lost cluster.
+/// A restore skips the old brokers, their per-broker settings and the feature levels. It also skips delegation
+/// tokens, which were issued to sessions of the lost cluster.
 pub fn is_restored(record: &Record) -> bool {
     match record {
         Record::Config { resource: ConfigResource::BrokerDefault, name, value: Some(_) } => {
@@ -183,14 +202,15 @@ pub fn is_restored(record: &Record) -> bool {
 }
 
 impl MetadataImage {
-    /// Brokers give out no producer id below this one, even if they still have a block there.
+    /// Returns the lowest producer id that brokers may assign, even if they still hold a block of lower ids.
     ///
-    /// An empty cluster serves producers before its restore. If their ids began at 0, the restored partitions would take them for
-    /// the lost cluster's producers, and drop or refuse their batches. So each cluster with a store has a random range of ids.
+    /// An empty cluster already serves producers before it is restored. If their ids started at 0, the restored
+    /// partitions would mistake them for the lost cluster's producers, and drop or reject their batches. Each
+    /// cluster with an object store therefore uses a random range of ids.
     pub fn producer_id_floor(&self) -> ProducerId {
         let range = self.store_mark().map_or(0, |mark| mark % PRODUCER_ID_RANGES + 1);
         let range_start = range.cast_signed() * PRODUCER_ID_LEAP;
-        // A block that lies so far behind the newest one was reserved before a restore.
+        // A block this far below the newest block was allocated before a restore.
         let since_leap = self.next_producer_id().0 - PRODUCER_ID_LEAP / 2;
         ProducerId(range_start.max(since_leap))
     }

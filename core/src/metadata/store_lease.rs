@@ -1,7 +1,9 @@
-//! What the metadata know of the cluster's lease on its object store (`highwater_tier::lease`).
+//! The metadata's record of the cluster's lease on its object store (`highwater_tier::lease`), and the plans
+//! that update it.
 //!
-//! A controller commits a random token before it writes that token into the store. So a lease with another token was written by
-//! a cluster that shares these metadata only up to some point: a copy of the disks.
+//! A controller commits a random token before it writes that token to the store. A lease with an unknown token
+//! was therefore written by a cluster whose metadata has diverged from this cluster's, that is, by one that
+//! runs on a copy of the disks.
 
 use super::controller::{Controller, Plan};
 use super::features::{FORMAT_FEATURE, FORMAT_STORE_LEASE};
@@ -10,33 +12,39 @@ use super::records::Record;
 use crate::ids::{BrokerId, LeaderEpoch};
 use serde::{Deserialize, Serialize};
 
-/// How many tokens are remembered. A request that arrives after so many elections makes the cluster doubt its own lease.
+/// The number of recent lease tokens that the metadata retains. If a write to the store is delayed by this many
+/// elections, the cluster no longer recognizes the lease as its own.
 const TOKENS_MAX: usize = 16;
 
-/// What a broker announces whose own settings name an object store. No feature that could be finalized.
+/// The feature name that a broker announces if its own settings name an object store. It is only a flag, and
+/// cannot be finalized.
 pub const HAS_STORE: &str = "highwater.has.store";
 
-/// What a broker announces that has an authorizer. No feature that could be finalized.
+/// The feature name that a broker announces if it has an authorizer. It is only a flag, and cannot be
+/// finalized.
 pub const CHECKS_ACLS: &str = "highwater.checks.acls";
 
-/// See the [module](self).
+/// The state of the cluster's lease on its object store, as recorded in the metadata. See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreLease {
-    /// The tokens that this cluster has drawn last, the oldest first.
+    /// The lease tokens that this cluster generated most recently, oldest first.
     pub tokens: Vec<u64>,
-    /// The epoch of the controller that holds the lease. Nodes write to the store only in that epoch.
+    /// The epoch of the controller that holds the lease, or `None` if the lease is not held. Nodes write to the
+    /// store only during that epoch.
     pub held_in: Option<LeaderEpoch>,
-    /// A checksum of the store's URL, when the lease was last held.
+    /// A checksum of the store's URL at the time when the lease was last held.
     pub place: Option<u32>,
 }
 
 impl MetadataImage {
-    /// Whether the cluster needs a lease to write to its store. If so, its brokers also upload on request.
+    /// Whether the metadata level is high enough that the cluster needs a lease to write to its object store.
+    /// At that level, brokers also upload on request.
     pub fn takes_store_lease(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_STORE_LEASE
     }
 
-    /// The registered brokers that have announced this feature, or that have not. Earlier releases are in neither list.
+    /// Returns the registered brokers that announce `feature` if `is_announced` is true, or those that do not
+    /// if it is false. Brokers of earlier releases appear in neither result.
     pub fn brokers_announcing(&self, feature: &str, has_it: bool) -> Vec<BrokerId> {
         let brokers = self.brokers().filter(|(_, broker)| {
             broker.announces_settings() && broker.features.iter().any(|it| it.name == feature) == has_it
@@ -46,40 +54,44 @@ impl MetadataImage {
 }
 
 impl Controller {
-    /// Plans a token, with which the controller then asks for the lease. `in_store` is the token that the store has now.
+    /// Plans to record a new lease token, which the controller then uses to acquire the lease. `stored_token`
+    /// is the token currently in the object store, and is never evicted from the list.
     pub fn plan_lease_token(&self, token: u64, in_store: Option<u64>) -> Plan<()> {
         let mut lease = StoreLease { held_in: None, ..self.latest().store_lease().clone() };
         lease.tokens.retain(|known| *known != token);
         lease.tokens.push(token);
         if lease.tokens.len() > TOKENS_MAX {
-            // A store that refuses writes keeps its token through any number of elections.
+            // A store that rejects writes retains its token through any number of elections.
             let oldest = usize::from(Some(lease.tokens[0]) == in_store);
             lease.tokens.remove(oldest);
         }
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
-    /// Plans that the controller of this epoch holds the lease of the store at this place.
+    /// Plans to record that the controller of `epoch` holds the lease on the store whose URL has the checksum
+    /// `url_checksum`.
     pub fn plan_lease_held(&self, epoch: LeaderEpoch, place: u32) -> Plan<()> {
         let tokens = self.latest().store_lease().tokens.clone();
         let lease = StoreLease { tokens, held_in: Some(epoch), place: Some(place) };
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
-    /// Plans that nobody holds the lease, and answers the cluster's tokens. The commit shows that no successor has drawn another.
+    /// Plans to record that the cluster does not hold the lease, and replies with the cluster's tokens. A
+    /// successful commit proves that no later controller has generated another token.
     pub fn plan_lease_lost(&self) -> Plan<Vec<u64>> {
         let lease = StoreLease { held_in: None, ..self.latest().store_lease().clone() };
         Plan { response: lease.tokens.clone(), records: vec![Record::StoreLease(lease)] }
     }
 
-    /// Plans that the cluster forgets its tokens, and so takes the lease no more. For metadata that have gone back in time: they
-    /// know the lease, but not all that was written under it.
+    /// Plans to discard the cluster's tokens, so that it no longer recognizes or acquires the lease. This is
+    /// for metadata that was rolled back: it knows the lease, but not everything that was written under it.
     pub fn plan_lease_disowned(&self) -> Plan<()> {
         let lease = StoreLease { place: self.latest().store_lease().place, ..StoreLease::default() };
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
-    /// Plans that the cluster goes on under a new claim on its store, with all that it has.
+    /// Plans to record that the cluster continues with its current data under a new ownership marker of this
+    /// `generation`. Produces no record unless `generation` is newer than the recorded one.
     pub fn plan_reclaimed(&self, generation: u32) -> Plan<()> {
         let is_news = self.latest().restored_generation() < generation;
         Plan { records: Vec::from_iter(is_news.then_some(Record::Restored { generation })), response: () }

@@ -1,28 +1,30 @@
-//! Which names a topic may have.
+//! Validation of topic names, and the names that are reserved for the cluster.
 
 use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::TopicId;
 
-/// The longest name of a topic, in bytes.
+/// The maximum length of a topic name, in bytes.
 pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// The name that Kafka keeps for its metadata log.
+/// The topic name that Kafka reserves for its metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Where `highwater dlq redrive` remembers which dead letters were sent back. Clients write it.
+/// The topic in which `highwater dlq redrive` records which dead letters it has redriven. Clients write to it,
+/// not brokers.
 pub const REDRIVES_TOPIC: &str = "__dlq_redrives";
 
-/// Whether this is the name of a topic that is there for the cluster itself. Of a topic that exists, ask [`super::Topic::is_internal`].
+/// Whether `name` is the name of an internal topic. For an existing topic, use [`super::Topic::is_internal`]
+/// instead.
 pub fn is_internal(name: &str) -> bool {
     InternalTopic::named(name).is_some()
 }
 
-/// Whether clients only read this topic.
+/// Whether this is an internal topic that clients may read but not write.
 pub fn is_closed(name: &str, id: TopicId) -> bool {
     InternalTopic::of(name, id).is_some_and(InternalTopic::is_closed)
 }
 
-/// Why a topic cannot have a name.
+/// The error for an invalid topic name. Its message gives the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidTopicName(String);
@@ -43,7 +45,8 @@ pub fn validate(name: &str) -> Result<(), InvalidTopicName> {
     Err(InvalidTopicName(format!("The topic name is invalid: {why}")))
 }
 
-/// What two colliding names share: `a.b` and `a_b` are one name in metrics. `None` if nothing can collide.
+/// Returns a key that is equal for topic names that collide in metrics, such as `a.b` and `a_b`. Returns `None`
+/// if the name contains neither `.` nor `_`, and so cannot collide.
 pub(super) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

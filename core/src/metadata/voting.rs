@@ -1,31 +1,34 @@
-//! What the metadata say about votes in the quorum. The voters themselves are the quorum's own records.
+//! The metadata about quorum membership: which nodes can be voters, and which are waiting to become voters
+//! again. The voter set itself is stored in the quorum's own records.
 
 use super::image::MetadataImage;
 use super::records::{BrokerRegistration, ConfigResource, Record};
 use crate::ids::BrokerId;
 
-/// The setting of a node whose vote is on its way from a lost disk to a new one. The quorum holds no two votes of one node, so
-/// for a moment nothing else tells that the node had one.
+/// The broker setting that marks a voter whose lost disk is being replaced. The quorum cannot list one node
+/// twice, so between removing the old voter and adding the new one, only this setting records that the node was
+/// a voter.
 pub const REPLACING: &str = "highwater.broker.replacing";
 
-/// The feature by which a broker says that it does not play the role of a controller.
+/// The feature name that a broker announces if it does not have the controller role.
 pub const OBSERVES_ONLY: &str = "highwater.observes.only";
 
 impl BrokerRegistration {
-    /// Whether its roles allow it to vote.
+    /// Whether the node's roles allow it to be a voter in the metadata quorum.
     pub fn may_vote(&self) -> bool {
         self.features.iter().all(|feature| feature.name != OBSERVES_ONLY)
     }
 }
 
 impl MetadataImage {
-    /// Whether a node is to get its vote back once it has caught up.
+    /// Whether node `id` is a former voter that should rejoin the quorum once it has caught up.
     pub fn is_owed_vote(&self, id: BrokerId) -> bool {
         let value = self.config(&ConfigResource::Broker(id)).get(REPLACING);
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// All nodes of which [`MetadataImage::is_owed_vote`] holds.
+    /// Returns all former voters that are waiting to be added to the quorum again. See
+    /// [`MetadataImage::is_pending_voter`].
     pub fn owed_votes(&self) -> impl Iterator<Item = BrokerId> {
         self.config_resources().filter_map(|resource| match resource {
             ConfigResource::Broker(id) if self.is_owed_vote(*id) => Some(*id),
@@ -34,12 +37,12 @@ impl MetadataImage {
     }
 }
 
-/// The record by which a node is owed its vote.
+/// Returns the record that marks node `id` to be added to the quorum again once it has caught up.
 pub(crate) fn vote_is_owed(id: BrokerId) -> Record {
     replacing(id, Some("true".to_owned()))
 }
 
-/// The record by which a node is owed no vote any more.
+/// Returns the record that marks node `id` as no longer waiting to become a voter again.
 pub(crate) fn vote_is_settled(id: BrokerId) -> Record {
     replacing(id, None)
 }

@@ -1,4 +1,4 @@
-//! DescribeCluster (KIP-700, KIP-919).
+//! Builds the response to DescribeCluster (KIP-700, KIP-919).
 
 use super::{Asker, CLUSTER_OPERATIONS};
 use crate::ids::BrokerId;
@@ -6,11 +6,13 @@ use crate::metadata::image::MetadataImage;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
 
-/// The endpoint types of brokers and of controllers; the latter have no listeners of their own here.
+/// The DescribeCluster endpoint type that requests the brokers' endpoints.
 const BROKERS: i8 = 1;
+/// The DescribeCluster endpoint type that requests the controllers' endpoints. It is rejected, because
+/// Highwater's controllers have no listeners of their own.
 const CONTROLLERS: i8 = 2;
 
-/// Answers a DescribeCluster request.
+/// Builds the response to a DescribeCluster request.
 pub fn answer_cluster(
     image: &MetadataImage,
     asker: Asker<'_>,

@@ -1,4 +1,4 @@
-//! DescribeConfigs (KIP-133, KIP-226, KIP-569) and ListConfigResources (KIP-1142).
+//! Builds the responses to DescribeConfigs (KIP-133, KIP-226, KIP-569) and ListConfigResources (KIP-1142).
 
 use super::Asker;
 use crate::config::{
@@ -17,7 +17,8 @@ use highwater_protocol::messages::{
     ListConfigResourcesResponse,
 };
 
-/// Answers a DescribeConfigs request. `loggers` are the levels of this broker's loggers by name.
+/// Builds the response to a DescribeConfigs request. `loggers` maps the names of this broker's loggers to their
+/// levels.
 pub fn answer_configs(
     image: &MetadataImage,
     asker: Asker<'_>,
@@ -37,8 +38,10 @@ pub fn answer_configs(
     }
 }
 
+/// The described settings of one resource, or the error code and message for that resource.
 type Described = Result<Vec<DescribeConfigsResourceResult>, (ErrorCode, String)>;
 
+/// Describes the settings of each resource in one DescribeConfigs request.
 struct Reply<'a> {
     image: &'a MetadataImage,
     asker: Asker<'a>,
@@ -50,7 +53,7 @@ struct Reply<'a> {
 impl Reply<'_> {
     fn resource(&self, wanted: &DescribeConfigsResource) -> DescribeConfigsResult {
         let name = wanted.resource_name.as_str();
-        // No keys and null both mean all, as in Kafka.
+        // As in Kafka, both an empty key list and null select all settings.
         let keys = wanted.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
         let is_wanted = |setting: &str| keys.is_none_or(|keys| keys.iter().any(|key| key == setting));
         let described = match wanted.resource_type {
@@ -129,7 +132,7 @@ impl Reply<'_> {
         if !is_default {
             self.check_this_broker(name)?;
         }
-        // Without a broker, what is set for all of them is asked for, and nothing else.
+        // An empty broker name requests only the settings that have a dynamic cluster-wide default.
         let named = |definition: &&'static Definition| {
             is_wanted(definition.name)
                 && (!is_default || layers.dynamic_default.contains_key(definition.name))
@@ -137,7 +140,7 @@ impl Reply<'_> {
         let entry = |definition: &'static Definition| {
             let synonyms = || {
                 let mut synonyms = layers.broker_synonyms(definition);
-                // What one broker would make of it is not said when all of them are asked about.
+                // A request for the cluster-wide defaults omits the values that are specific to this broker.
                 synonyms.retain(|s| !is_default || s.source == ConfigSource::DynamicDefaultBroker);
                 for synonym in synonyms.iter_mut().filter(|s| s.source == ConfigSource::Default) {
                     if let Some(value) = self.follows_brokers(synonym.name) {
@@ -163,7 +166,8 @@ impl Reply<'_> {
         Ok(BROKER.definitions().filter(named).map(entry).chain(of_listeners).collect())
     }
 
-    /// What is set for single listeners. Kafka's tools delete only what they find here.
+    /// Describes the broker settings that are overridden for individual listeners. They must be listed because
+    /// Kafka's tools delete only settings that DescribeConfigs returns.
     fn of_listeners(&self, is_default: bool) -> Vec<DescribeConfigsResourceResult> {
         let mut found = crate::sorted::SortedMap::new();
         let sources = self.layers().sources().into_iter();
@@ -187,7 +191,8 @@ impl Reply<'_> {
         found.into_values().collect()
     }
 
-    /// The present value of the setting whose default follows the number of brokers, if it is this one.
+    /// Returns the current default of `default.replication.factor`, which depends on the number of brokers.
+    /// Returns `None` if `name` is any other setting.
     fn follows_brokers(&self, name: &str) -> Option<String> {
         (name == USUAL_FACTOR).then(|| usual_factor(self.image).to_string())
     }
@@ -250,7 +255,7 @@ impl Reply<'_> {
     }
 }
 
-/// Answers a ListConfigResources request of this version.
+/// Builds the response to a ListConfigResources request of the given API version.
 pub fn answer_config_resources(
     image: &MetadataImage,
     request: &ListConfigResourcesRequest,
@@ -263,7 +268,7 @@ pub fn answer_config_resources(
         resource_type::CLIENT_METRICS,
         resource_type::GROUP,
     ];
-    // Version 0 asks for client metrics alone; no types ask for all.
+    // Version 0 lists only client metrics subscriptions. In later versions, an empty list selects all types.
     let types = match version {
         0 => &[resource_type::CLIENT_METRICS][..],
         _ if request.resource_types.is_empty() => &SUPPORTED[..],

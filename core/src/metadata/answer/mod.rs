@@ -1,4 +1,5 @@
-//! Answers to questions about the metadata, from a committed image alone.
+//! Builds the responses to read-only metadata requests, such as Metadata and DescribeConfigs. Any broker can
+//! serve them from its committed metadata image.
 
 mod cluster;
 mod configs;
@@ -15,29 +16,30 @@ pub use configs::{answer_config_resources, answer_configs};
 pub use quotas::answer_client_quotas;
 pub use topics::{MetadataAnswer, answer_metadata, answer_topic_partitions};
 
-/// Who answers, and through which listener the question came.
+/// The context of a read-only metadata request: the broker that serves it and the listener on which it arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Asker<'a> {
-    /// The listener of the client's connection; it is told only how to reach brokers through the same.
+    /// The listener of the client's connection. Responses contain only the broker endpoints of this listener.
     pub listener: &'a str,
-    /// The broker that answers.
+    /// The broker that serves the request.
     pub node: BrokerId,
-    /// What its file, environment and command line say.
+    /// The serving broker's static settings, from its configuration file, environment and command line.
     pub fixed: &'a ConfigMap,
-    /// Which broker leads the metadata; clients send it what changes metadata.
+    /// The active controller, if known. Clients send it the requests that change metadata.
     pub controller: Option<BrokerId>,
 }
 
-/// What everybody may do with a topic while there are no ACLs: READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE,
-/// DESCRIBE_CONFIGS and ALTER_CONFIGS, as bits (KIP-430).
+/// The bit set of authorized operations on a topic when no ACLs apply (KIP-430): READ, WRITE, CREATE, DELETE,
+/// ALTER, DESCRIBE, DESCRIBE_CONFIGS and ALTER_CONFIGS.
 pub(crate) const TOPIC_OPERATIONS: i32 =
     1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// The same for the cluster: CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS and
-/// IDEMPOTENT_WRITE.
+/// The bit set of authorized operations on the cluster when no ACLs apply (KIP-430): CREATE, ALTER, DESCRIBE,
+/// CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS and IDEMPOTENT_WRITE.
 const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 
-/// Where the asker reaches a broker; `None` if it cannot.
+/// Returns the endpoint of broker `id` on the client's listener, or `None` if the broker is not active or lacks
+/// that listener.
 fn endpoint<'a>(image: &'a MetadataImage, asker: Asker<'_>, id: BrokerId) -> Option<&'a Endpoint> {
     image.broker(id).filter(|registration| registration.is_active())?.endpoint(asker.listener)
 }

@@ -1,4 +1,4 @@
-//! DescribeClientQuotas (KIP-546).
+//! Builds the response to DescribeClientQuotas (KIP-546).
 
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::QuotaEntity;
@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
     DescribeClientQuotasResponseEntryData, EntityData, ValueData,
 };
 
-/// Answers a DescribeClientQuotas request.
+/// Builds the response to a DescribeClientQuotas request.
 pub fn answer_client_quotas(
     image: &MetadataImage,
     request: &DescribeClientQuotasRequest,
@@ -37,9 +37,11 @@ pub fn answer_client_quotas(
     DescribeClientQuotasResponse { entries: Some(entries), ..DescribeClientQuotasResponse::default() }
 }
 
-/// How a component is matched: by name, the default, or any of its type.
+/// The match type of a filter component that selects the entity with the given name.
 const EXACT: i8 = 0;
+/// The match type of a filter component that selects the default entity of its type.
 const DEFAULT: i8 = 1;
+/// The match type of a filter component that selects every entity of its type.
 const SPECIFIED: i8 = 2;
 
 fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {

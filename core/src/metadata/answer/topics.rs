@@ -1,4 +1,4 @@
-//! Metadata and DescribeTopicPartitions.
+//! Builds the responses to Metadata and DescribeTopicPartitions.
 
 use super::{Asker, CLUSTER_OPERATIONS, TOPIC_OPERATIONS, endpoint};
 use crate::config::BrokerConfig;
@@ -15,17 +15,18 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
-/// A Metadata answer, and what should be done before it is given.
+/// The result of serving a Metadata request: the response, and the topics to auto-create before it is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataAnswer {
-    /// The answer as of now.
+    /// The response according to the current metadata, before any topics are auto-created.
     pub response: MetadataResponse,
-    /// Topics that do not exist, may, and that the client and the broker's settings want created: the shell creates
-    /// them and asks again. Without repetitions, and only as many as one request may bring about.
+    /// The requested topics that do not exist and should be auto-created, because their names are valid and
+    /// both the client and the broker allow it. The shell creates them and repeats the lookup. The list has no
+    /// duplicates, and its length is limited per request.
     pub auto_create: Vec<String>,
 }
 
-/// Answers a Metadata request of this version.
+/// Builds the response to a Metadata request of the given API version, and lists the topics to auto-create.
 pub fn answer_metadata(
     image: &MetadataImage,
     asker: Asker<'_>,
@@ -35,7 +36,7 @@ pub fn answer_metadata(
     let reply = Reply { image, asker, version, with_operations: request.include_topic_authorized_operations };
     let mut missing = SortedSet::new();
     let topics = match &request.topics {
-        // Version 0 cannot say null, and means all by none.
+        // Version 0 cannot encode null, so an empty list selects all topics.
         Some(topics) if !(version == 0 && topics.is_empty()) => {
             let mut seen = SortedSet::new();
             let each_once = topics.iter().filter(|wanted| seen.insert((&wanted.name, wanted.topic_id)));
@@ -51,8 +52,9 @@ pub fn answer_metadata(
         response: MetadataResponse {
             brokers: brokers(image, asker),
             cluster_id: image.cluster_id().map(str::to_owned),
-            // Whoever is asked carries requests to the controller once there is one. Never -1: librdkafka's admin client
-            // would wait for a connection to come or go before it asks again.
+            // Every broker forwards requests to the controller once one is elected, so this broker's id works
+            // as a fallback. Never send -1: librdkafka's admin client would not retry until a connection opens
+            // or closes.
             controller_id: asker.controller.unwrap_or(asker.node).0,
             topics,
             cluster_authorized_operations: operations(
@@ -65,8 +67,8 @@ pub fn answer_metadata(
     }
 }
 
-/// How many topics are created because one request asks for them. Clients ask again for the others, and get the next: a wrong list
-/// of names does not fill a cluster at once.
+/// Returns the maximum number of topics that one Metadata request may auto-create. Clients retry for the
+/// remaining topics, so the limit only keeps a mistaken list of names from filling the cluster at once.
 fn auto_created_max(config: &BrokerConfig) -> usize {
     const TOPICS_MAX: usize = 100;
     const PARTITIONS_MAX: usize = 1000;
@@ -87,11 +89,13 @@ fn brokers(image: &MetadataImage, asker: Asker<'_>) -> Vec<MetadataResponseBroke
     image.brokers().map(|(id, registration)| (id, &registration.rack)).filter_map(broker).collect()
 }
 
-/// Kafka's "not asked for", or the operations.
+/// Returns `operations` if the client requested the authorized operations, and otherwise `i32::MIN`, Kafka's
+/// value for "omitted".
 const fn operations(asked: bool, operations: i32) -> i32 {
     if asked { operations } else { i32::MIN }
 }
 
+/// Builds the topic entries of one Metadata response.
 struct Reply<'a> {
     image: &'a MetadataImage,
     asker: Asker<'a>,
@@ -128,7 +132,8 @@ impl Reply<'_> {
                 ErrorCode::UnknownTopicOrPartition
             }
         };
-        // A topic asked for by id has no name that could be told; versions below 12 cannot say null.
+        // An unknown topic that was requested by id has no name to return, and versions below 12 cannot encode
+        // null.
         let name = wanted.name.clone().or_else(|| (self.version < 12).then(String::new));
         MetadataResponseTopic {
             error_code,
@@ -183,8 +188,8 @@ fn offline(image: &MetadataImage, partition: TopicPartition, state: &PartitionSt
     state.replicas.iter().copied().filter(is_offline).map(|id| id.0).collect()
 }
 
-/// Answers a DescribeTopicPartitions request: topics in the order of their names, from the cursor on, up to the
-/// smaller of the client's and the broker's limit of partitions.
+/// Builds the response to a DescribeTopicPartitions request. It lists topics in name order, starting at the
+/// cursor, up to the smaller of the client's and the broker's partition limit.
 pub fn answer_topic_partitions(
     image: &MetadataImage,
     asker: Asker<'_>,
@@ -216,7 +221,8 @@ pub fn answer_topic_partitions(
     page.response
 }
 
-/// Whether the cursor is one that an answer to such a request may have had.
+/// Whether `cursor` could have come from an earlier response to the same request: it names a requested topic
+/// and a non-negative partition.
 fn continues(request: &DescribeTopicPartitionsRequest, cursor: &Cursor) -> bool {
     let is_asked = request.topics.is_empty() || request.topics.iter().any(|t| t.name == cursor.topic_name);
     is_asked && cursor.partition_index >= 0
@@ -232,6 +238,7 @@ fn refused_topic_partitions(request: &DescribeTopicPartitionsRequest) -> Describ
     DescribeTopicPartitionsResponse { topics, ..Default::default() }
 }
 
+/// Accumulates one DescribeTopicPartitions response, from the cursor up to the partition limit.
 struct Page<'a> {
     image: &'a MetadataImage,
     from: &'a str,
@@ -241,7 +248,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Adds a topic as far as there is room; false if the page is full.
+    /// Adds as many of a topic's partitions as fit, or an error entry if `topic` is `None`. Returns `false` and
+    /// sets the next cursor if the page cannot hold them all.
     fn add(&mut self, name: &str, topic: Option<&Topic>) -> bool {
         let first = if name == self.from { self.first } else { 0 };
         if self.left == 0 {

@@ -1,4 +1,4 @@
-//! CreateAcls and DeleteAcls.
+//! Plans the changes for CreateAcls and DeleteAcls requests.
 
 use super::{ApiError, Controller, Plan};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_SECURITY};
@@ -11,14 +11,15 @@ use highwater_protocol::messages::{
     DeleteAclsRequest, DeleteAclsResponse,
 };
 
-/// The most rules that the filters of one request may find.
+/// The maximum number of ACLs that the filters of one DeleteAcls request may match.
 const DELETED_MAX: usize = 10_000;
-/// The most rules that they may be compared with. The controller does nothing else meanwhile, and a filter without a name
-/// meets every rule.
+/// The maximum number of filter-to-ACL comparisons for one DeleteAcls request. The search blocks the
+/// controller, and a filter without a resource name is compared with every ACL.
 const COMPARISONS_MAX: usize = 5_000_000;
 
 impl Controller {
-    /// Refuses rules, credentials and tokens while a node may not be able to read them.
+    /// Rejects changes to ACLs, credentials and delegation tokens while the metadata level is so low that some
+    /// node might be unable to read their records.
     pub(super) fn check_takes_security(&self) -> Result<(), ApiError> {
         if self.latest.level(FORMAT_FEATURE) >= FORMAT_SECURITY {
             return Ok(());
@@ -30,7 +31,7 @@ impl Controller {
         Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
     }
 
-    /// Plans new rules. One that is there already is no error.
+    /// Plans the ACLs of a CreateAcls request. Creating an ACL that already exists succeeds without a record.
     pub fn plan_create_acls(&self, request: CreateAclsRequest) -> Plan<CreateAclsResponse> {
         let mut created = SortedSet::new();
         let results = Vec::from_iter(request.creations.into_iter().map(|creation| {
@@ -48,7 +49,7 @@ impl Controller {
         Plan { records, response: CreateAclsResponse { results, ..Default::default() } }
     }
 
-    /// Plans the removal of the rules that filters find.
+    /// Plans the removal of the ACLs that match the filters of a DeleteAcls request.
     pub fn plan_delete_acls(&self, request: DeleteAclsRequest) -> Plan<DeleteAclsResponse> {
         let acls = &self.latest.security().acls;
         let mut deleted = SortedSet::new();

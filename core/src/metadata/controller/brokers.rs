@@ -1,8 +1,9 @@
-//! Registration and removal of brokers, and blocks of producer ids.
+//! Plans the registration and removal of brokers, and the allocation of producer id blocks.
 //!
-//! A registration belongs to one process of a broker. The same process keeps its epoch when it registers again; a new
-//! process gets a new epoch, and is fenced until it has caught up ([`super::liveness`]). Which partitions it may still
-//! lead depends on how the earlier process ended: see [`Lost`].
+//! A registration belongs to one incarnation of a broker. The same incarnation retains its epoch when it
+//! registers again. A new incarnation gets a new epoch, and is fenced until it has caught up
+//! ([`super::liveness`]). The partitions that it may still lead depend on how the previous incarnation ended:
+//! see [`BrokerDataLoss`].
 
 use super::changes::{BrokersAfter, DRAINED};
 use super::election::Lost;
@@ -15,32 +16,32 @@ use crate::registration::remembered_by;
 use crate::sorted::SortedSet;
 use crate::{guard, planted};
 
-/// How many producer ids a broker takes at a time, as in Kafka (KIP-730).
+/// The number of producer ids that the controller allocates to a broker at a time, as in Kafka (KIP-730).
 const PRODUCER_ID_BLOCK: i64 = 1000;
 
-/// The most listeners of a broker.
+/// The maximum number of endpoints in a broker's registration.
 const ENDPOINTS_MAX: usize = 100;
 
-/// A data directory that was made before there were directory ids.
+/// The placeholder id of a data directory that predates directory ids.
 const NO_DIRECTORY: [u8; 16] = [0; 16];
 
-/// A broker's process announces itself.
+/// A broker's registration request, together with the identity of the process that sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// Which broker.
+    /// The id of the registering broker.
     pub id: BrokerId,
-    /// Drawn anew by every process.
+    /// The incarnation id, which each broker process generates when it starts.
     pub incarnation: [u8; 16],
-    /// What it says of itself.
+    /// The request as the broker sent it, with its endpoints, rack, directory id and features.
     pub announced: RegisterBroker,
 }
 
-/// Producer ids that no other broker has.
+/// A range of consecutive producer ids that is allocated exclusively to one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// The first of them.
+    /// The first producer id of the block.
     pub first: ProducerId,
-    /// How many.
+    /// The number of producer ids in the block.
     pub len: i64,
 }
 
@@ -69,8 +70,11 @@ impl Registration {
             })
     }
 
-    /// What the processes before this one may have left behind incomplete. A registration that was never let in is passed
-    /// over: the answer to it may have been lost, and what the broker held before is what it was counted on for.
+    /// Returns the data that the broker's earlier incarnations may have lost, or `None` if the broker is new or
+    /// shut down cleanly.
+    ///
+    /// Registrations that were never unfenced are skipped: the broker may not have received their replies, and
+    /// the cluster relied only on the data that the broker held before them.
     fn lost(&self, latest: &MetadataImage) -> Option<Lost> {
         let (before, served) = (latest.broker(self.id)?, latest.served_epoch(self.id)?);
         let is_other_directory =
@@ -85,8 +89,10 @@ impl Registration {
 }
 
 impl Controller {
-    /// Plans the cluster's first records: its id, and the levels of features that it begins with. Levels of a cluster that
-    /// is there are its operator's: a new release that is elected in the middle of an upgrade leaves them as they are.
+    /// Plans the first records of a new cluster: its id and its initial feature levels.
+    ///
+    /// Plans nothing if the cluster already has an id. From then on only the operator changes feature levels,
+    /// so a newer release that is elected during a rolling upgrade leaves them unchanged.
     pub fn plan_cluster(&self, id: &str, features: &[(&str, i16)]) -> Plan<()> {
         if self.latest.cluster_id().is_some() {
             return Plan { records: Vec::new(), response: () };
@@ -96,8 +102,8 @@ impl Controller {
         Plan { records: first.chain(features.iter().map(level)).collect(), response: () }
     }
 
-    /// Plans a broker's registration; answers its epoch. `is_alive` says whether something was heard lately of the
-    /// process that is registered under this id.
+    /// Plans a broker's registration, and replies with its broker epoch. `is_alive` is whether the process
+    /// currently registered under this id has an unexpired session.
     pub fn plan_register_broker(
         &self,
         context: PlanContext<'_>,
@@ -126,8 +132,8 @@ impl Controller {
             let records = if is_same { Vec::new() } else { vec![record] };
             return Plan { records, response: Ok(before.epoch) };
         }
-        // One process at a time holds a directory, so a process of the same directory proves that the one before it
-        // is gone, however lately it was heard of.
+        // Only one process at a time can lock a directory. A new process with the same directory therefore
+        // proves that the previous process has exited, however recent its last heartbeat is.
         let is_same_directory = before.directory_id == registration.announced.directory_id;
         let is_held = is_alive && before.is_active() && !is_same_directory;
         if !guard!(RegistrationNotDuplicate, !is_held) {
@@ -155,18 +161,21 @@ impl Controller {
         Plan { records, response: Ok(epoch) }
     }
 
-    /// Whether a request may have been long on its way: it is of a process that ended before the registered one began, which
-    /// would count as gone, and as one that lost something. A directory that is older than it should be looks the same, as
-    /// the registration could not be remembered there, or the machine died twice, or somebody restored a copy of it. So the
-    /// registered process is believed only for as long as it is heard.
+    /// Whether `registration` may be a delayed request from a process that ended before the registered process
+    /// started. Accepting it would treat the registered process as dead and as having lost data.
+    ///
+    /// A data directory that is out of date looks the same: the broker may have failed to persist its
+    /// registration, its machine may have crashed twice, or an operator may have restored a copy. The caller
+    /// therefore rejects the request only while the registered process still has a session.
     fn is_late(&self, registration: &Registration, before: &BrokerRegistration) -> bool {
         let known = remembered_by(&registration.incarnation);
         let is_older = known.is_some_and(|known| Some(known) < self.latest.served_epoch(registration.id));
         before.is_active() && is_older
     }
 
-    /// Plans the registration of the only node of a cluster; answers its epoch. It is active at once: it is its own
-    /// controller, and there is nothing to catch up with.
+    /// Plans the registration of the broker of a single-node cluster, and replies with its broker epoch. The
+    /// broker becomes active immediately, because it is its own controller and has no metadata to catch up
+    /// with.
     pub fn plan_register_only_broker(&self, registration: &Registration) -> Plan<BrokerEpoch> {
         let id = registration.id;
         let epoch = self.next_broker_epoch();
@@ -181,7 +190,7 @@ impl Controller {
         Plan { records, response: epoch }
     }
 
-    /// Plans that a broker is forgotten (KIP-631). Its replicas stay assigned to its id.
+    /// Plans the removal of a broker's registration (KIP-631). Its replicas stay assigned to its id.
     pub fn plan_unregister_broker(
         &self,
         context: PlanContext<'_>,
@@ -205,7 +214,7 @@ impl Controller {
         Plan { records, response: Ok(()) }
     }
 
-    /// Plans a block of producer ids for a broker.
+    /// Plans the allocation of a block of producer ids to a broker.
     pub fn plan_allocate_producer_ids(
         &self,
         id: BrokerId,
@@ -223,7 +232,8 @@ impl Controller {
         }
     }
 
-    /// Whether a request comes from the registered life of a broker (KIP-380).
+    /// Checks that broker `id` is registered with `epoch`, so that requests from its earlier incarnations are
+    /// rejected (KIP-380).
     pub(super) fn check_epoch(&self, id: BrokerId, epoch: BrokerEpoch) -> Result<(), BrokerRefusal> {
         let Some(registration) = self.latest.broker(id) else {
             return Err(BrokerRefusal::NotRegistered);
@@ -235,8 +245,9 @@ impl Controller {
         }
     }
 
-    /// The end of the log behind the registration: a number that no registration before can have, and whoever has
-    /// applied the log up to it has applied the registration.
+    /// Returns the epoch for a new registration: the log's end offset after the registration record. No earlier
+    /// registration can have this epoch, and a node that has applied the log up to it has applied the
+    /// registration.
     fn next_broker_epoch(&self) -> BrokerEpoch {
         BrokerEpoch(self.latest.offset().0 + 1)
     }
@@ -249,8 +260,11 @@ impl Controller {
         self.latest.features().all(|(name, level)| serves(name, level))
     }
 
-    /// Elections that the only broker wins: of partitions without a leader, and, if it may have lost what it had not
-    /// flushed, of those that it leads: from the new epoch clients notice what is gone (KIP-320).
+    /// Returns the records that elect the cluster's only broker as leader of the leaderless partitions for
+    /// which it is eligible.
+    ///
+    /// After an unclean restart the broker may have lost unflushed records, so it is also re-elected for the
+    /// partitions that it leads. The new leader epoch lets clients detect the truncation (KIP-320).
     fn elections_of(&self, id: BrokerId, is_unclean_restart: bool) -> impl Iterator<Item = Record> {
         let wins = move |state: &PartitionState| match state.leader {
             Some(leader) => leader == id && is_unclean_restart,
@@ -273,7 +287,7 @@ impl Controller {
     }
 }
 
-/// Whether a partition has this broker in ISR or ELR, or as its leader.
+/// Whether broker `id` is the partition's leader, or a member of its ISR or ELR.
 pub(super) fn counts_on(state: &PartitionState, id: BrokerId) -> bool {
     state.leader == Some(id) || state.isr.contains(&id) || state.elr.contains(&id)
 }

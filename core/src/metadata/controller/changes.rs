@@ -1,4 +1,5 @@
-//! Changes of many partitions in one batch of records, as when a broker comes or goes.
+//! Applies one change to many partitions and collects the results in one batch of records, for example when a
+//! broker is fenced or unfenced.
 
 use super::election::{Candidates, PartitionChange};
 use super::{Controller, PlanContext};
@@ -9,24 +10,25 @@ use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
 use crate::sorted::SortedSet;
 
-/// The setting of a broker that is being drained: it leads only where nobody else can, and gets no new replicas.
+/// The broker setting that marks a broker as drained. A drained broker receives no new replicas, and leads a
+/// partition only if no other replica can.
 pub(super) const DRAINED: &str = "highwater.broker.drained";
 
-/// The brokers as they will be once a plan is carried out.
+/// The availability of the brokers as it will be after the plan that is being built has been applied.
 pub(super) struct BrokersAfter<'a> {
     image: &'a MetadataImage,
-    /// Not active any more.
+    /// The brokers that the plan makes inactive.
     pub(super) gone: Vec<BrokerId>,
-    /// Active from now on.
+    /// The broker that the plan makes active, if any.
     pub(super) come: Option<BrokerId>,
-    /// Being drained.
+    /// The brokers that are being drained.
     pub(super) drained: SortedSet<BrokerId>,
-    /// Their disks are full or stall.
+    /// The brokers whose disks are full or stalled.
     pub(super) sick: Vec<BrokerId>,
 }
 
 impl<'a> BrokersAfter<'a> {
-    /// The brokers as they are.
+    /// Returns the brokers' current availability according to `image`.
     pub(super) fn new(image: &'a MetadataImage) -> Self {
         Self {
             image,
@@ -37,12 +39,12 @@ impl<'a> BrokersAfter<'a> {
         }
     }
 
-    /// All but these.
+    /// Returns the availability in `image`, with the `deactivated` brokers treated as inactive.
     pub(super) fn without(image: &'a MetadataImage, gone: &[BrokerId]) -> Self {
         Self { gone: gone.to_vec(), ..Self::new(image) }
     }
 
-    /// And this one.
+    /// Returns the availability in `image`, with the `activated` broker treated as active.
     pub(super) fn with(image: &'a MetadataImage, come: BrokerId) -> Self {
         Self { come: Some(come), ..Self::new(image) }
     }
@@ -52,13 +54,14 @@ impl<'a> BrokersAfter<'a> {
         !self.gone.contains(&id) && (was_active || self.come == Some(id))
     }
 
-    /// Whether a broker may lead a partition and be in its ISR.
+    /// Whether broker `id` may lead `partition` and be in its ISR: the broker is active and its replica has not
+    /// failed.
     fn serves(&self, partition: TopicPartition, id: BrokerId) -> bool {
         self.is_active(id) && guard!(FailedReplicaLeadsNothing, !self.image.is_failed(partition, id))
     }
 }
 
-/// The brokers that are being drained.
+/// Returns the registered brokers that are being drained.
 pub(in crate::metadata) fn drained(image: &MetadataImage) -> SortedSet<BrokerId> {
     let is_drained = |id: &BrokerId| {
         let value = image.config(&ConfigResource::Broker(*id)).get(DRAINED);
@@ -68,8 +71,8 @@ pub(in crate::metadata) fn drained(image: &MetadataImage) -> SortedSet<BrokerId>
 }
 
 impl Controller {
-    /// The records of what `change` makes of each partition that `concerns` picks. `brokers` are those who may lead
-    /// and be in an ISR afterwards.
+    /// Applies `change` to each partition that `is_affected` selects, and returns a record for each partition
+    /// whose state changes. `brokers` determines which brokers may lead and be in an ISR afterwards.
     pub(super) fn change_partitions(
         &self,
         context: PlanContext<'_>,
@@ -91,7 +94,7 @@ impl Controller {
         records
     }
 
-    /// What `change` makes of one partition; `None` if nothing.
+    /// Applies `change` to one partition and returns its new state, or `None` if the state is unchanged.
     pub(super) fn change_partition(
         &self,
         context: PlanContext<'_>,

@@ -1,4 +1,4 @@
-//! Checks of the settings of client metrics subscriptions (KIP-714).
+//! Validates the settings of client metrics subscriptions (KIP-714).
 
 use super::{ApiError, Controller};
 use crate::config::{CLIENT_METRICS, ConfigMap, Kind};
@@ -6,7 +6,8 @@ use crate::metadata::features::{FORMAT_CLIENT_METRICS, FORMAT_FEATURE};
 use highwater_protocol::ErrorCode;
 
 impl Controller {
-    /// Refuses subscriptions while a node may not be able to read them.
+    /// Rejects client metrics subscriptions while the metadata level is so low that some node might be unable
+    /// to read their records.
     pub(super) fn check_takes_client_metrics(&self) -> Result<(), ApiError> {
         if self.latest.takes_client_metrics() {
             return Ok(());
@@ -20,8 +21,9 @@ impl Controller {
     }
 }
 
-/// Checks all settings of a subscription. The errors are those of Kafka's `ClientMetricsConfigs`: INVALID_REQUEST for
-/// unknown names and intervals out of bounds, else INVALID_CONFIG.
+/// Validates all settings of a client metrics subscription. The error codes match Kafka's
+/// `ClientMetricsConfigs`: INVALID_REQUEST for unknown names and out-of-range intervals, and INVALID_CONFIG
+/// otherwise.
 pub(super) fn validate(settings: &ConfigMap) -> Result<(), ApiError> {
     for (name, value) in settings {
         let definition = CLIENT_METRICS.definition(name).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! AlterConfigs and IncrementalAlterConfigs (KIP-339).
+//! Plans the changes for AlterConfigs and IncrementalAlterConfigs (KIP-339) requests.
 
 use super::changes::DRAINED;
 use super::topics::unknown_topic;
@@ -21,13 +21,13 @@ use highwater_protocol::messages::{
     IncrementalAlterConfigsRequestResource, IncrementalAlterConfigsResponse,
 };
 
-/// The longest value of a setting, as Kafka's.
+/// The maximum length of a setting's value in bytes, as in Kafka.
 const VALUE_BYTES_MAX: usize = 32767;
 
-/// The settings of a topic that decide who may lead.
+/// The settings that affect which replicas of a topic may be elected leader.
 const ELECTORAL: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
-/// Kafka's numbers of the resource types.
+/// Kafka's wire values for the types of config resources.
 pub mod resource_type {
     pub const TOPIC: i8 = 2;
     pub const BROKER: i8 = 4;
@@ -37,7 +37,8 @@ pub mod resource_type {
 }
 
 impl Controller {
-    /// Plans the settings of resources anew: what the request does not name is unset.
+    /// Plans an AlterConfigs request, which replaces all dynamic settings of each resource. Settings that the
+    /// request omits are removed.
     pub fn plan_alter_configs(
         &self,
         context: PlanContext<'_>,
@@ -52,7 +53,7 @@ impl Controller {
         Plan { records, response: AlterConfigsResponse { throttle_time_ms: 0, responses } }
     }
 
-    /// Plans changes of single settings.
+    /// Plans an IncrementalAlterConfigs request, which changes individual settings.
     pub fn plan_incremental_alter_configs(
         &self,
         context: PlanContext<'_>,
@@ -67,7 +68,8 @@ impl Controller {
         Plan { records, response: IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses } }
     }
 
-    /// Plans all settings of a topic or a group, as a mirror wants them. An error is a sentence for the operator.
+    /// Plans to replace all settings of a topic or group with `settings`, on behalf of a mirror. The error is a
+    /// message for the operator.
     pub fn plan_mirrored_settings(
         &self,
         context: PlanContext<'_>,
@@ -80,7 +82,8 @@ impl Controller {
         Ok(records)
     }
 
-    /// Refuses a change that a mirror would take back within seconds.
+    /// Rejects a change to a mirror topic's settings that the mirror would revert within seconds. Otherwise
+    /// returns `after` unchanged.
     fn unless_mirrored(&self, before: &Before<'_>, after: ConfigMap) -> Result<ConfigMap, ApiError> {
         let ConfigResource::Topic(id) = before.resource else { return Ok(after) };
         let Some(MirrorRole { name: mirror, keeps_longer, .. }) = self.latest.mirrors().role_of(*id) else {
@@ -150,7 +153,8 @@ impl Controller {
         (records, responses)
     }
 
-    /// What new settings mean for leaders and eligible leaders, in the same batch as the settings.
+    /// Returns the changes of leaders and eligible leaders that follow from the new `settings`. They belong in
+    /// the same batch as the settings.
     fn consequences(&self, context: PlanContext<'_>, settings: &[Record]) -> Vec<Record> {
         let mut topics = SortedSet::new();
         let mut are_all_topics = false;
@@ -177,7 +181,7 @@ impl Controller {
         if topics.is_empty() && !are_all_topics {
             return records;
         }
-        // The settings count as made, and so do the changes of the leaders above.
+        // Plan against an image that already contains the new settings and the leader changes above.
         let after = Self::new(self.latest.replayed(settings.iter().chain(&records)));
         let concerned = after.latest.topics().filter(|topic| are_all_topics || topics.contains(&topic.id));
         records.extend(concerned.flat_map(|topic| after.reconsider_topic(context, topic)));
@@ -235,7 +239,8 @@ impl Controller {
             resource_type::BROKER => match name.parse::<i32>() {
                 Err(_) => invalid("A broker is named by its id, which is a whole number."),
                 Ok(id) if id < 0 => invalid("The id of a broker is never negative."),
-                // A mere controller does not register, and an operator must be able to waive its vote.
+                // A controller-only node does not register as a broker, but an operator must be able to cancel
+                // its pending return as a voter.
                 Ok(id) if self.latest.is_owed_vote(BrokerId(id)) => Ok(ConfigResource::Broker(BrokerId(id))),
                 Ok(id) if self.latest.broker(BrokerId(id)).is_none() => {
                     Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, "There is no broker with this id."))
@@ -261,7 +266,7 @@ impl Controller {
     }
 }
 
-/// A resource before a change.
+/// A config resource and its settings before a requested change.
 struct Before<'a> {
     resource: &'a ConfigResource,
     set: &'a ConfigMap,
@@ -278,7 +283,8 @@ impl Before<'_> {
         }
     }
 
-    /// What holds while the resource itself says nothing, which a list is appended to.
+    /// Returns the value that the resource inherits if it does not override the setting. APPEND and SUBTRACT
+    /// start from this value.
     fn inherited(&self, definition: &Definition) -> String {
         const NOTHING: &ConfigMap = &ConfigMap::new();
         let value = match self.resource {
@@ -328,7 +334,8 @@ fn incremented(
     Ok(after)
 }
 
-/// A list with words appended (operation 2) or subtracted (3).
+/// Returns the value of a list setting after applying APPEND (operation 2) or SUBTRACT (operation 3) with the
+/// elements in `value`.
 fn edited_list(
     config: &IncrementalAlterConfigsRequestAlterableConfig,
     value: &str,
@@ -382,8 +389,10 @@ pub(super) fn check_sizes(configs: &ConfigMap) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::InvalidConfig, message))
 }
 
-/// Kafka answers INVALID_REQUEST where a broker's setting is refused, and INVALID_CONFIG would be expected
-/// (KAFKA-13609); only an unknown name, which Kafka takes, is INVALID_CONFIG here.
+/// Validates a change of dynamic broker settings from `before` to `after`.
+///
+/// Like Kafka, it rejects an invalid setting with INVALID_REQUEST, although INVALID_CONFIG would be expected
+/// (KAFKA-13609). Only an unknown name, which Kafka accepts, yields INVALID_CONFIG.
 fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Result<(), ApiError> {
     let mut changed = Vec::new();
     for (name, value) in after {
@@ -416,7 +425,8 @@ fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Resu
     Ok(())
 }
 
-/// Refuses what would lock every user out, or would not protect the listener that it names.
+/// Rejects a security setting that would lock out every user, or that would not take effect on the listener
+/// that it names.
 fn check_security(name: &str, definition: &Definition, value: &str) -> Result<(), String> {
     match definition.name {
         setting if is_for_listeners(setting) && name.chars().any(char::is_uppercase) => {
@@ -428,7 +438,7 @@ fn check_security(name: &str, definition: &Definition, value: &str) -> Result<()
     }
 }
 
-/// The records that make `after` of `before`.
+/// Returns the records that change a resource's settings from `before` to `after`.
 fn difference(resource: &ConfigResource, before: &ConfigMap, after: &ConfigMap) -> Vec<Record> {
     let record = |name: &String, value: Option<&String>| Record::Config {
         resource: resource.clone(),

@@ -1,7 +1,8 @@
-//! Reports of disks that are full or stall, and of logs that are open again after they had no room.
+//! Handles brokers' reports of full or stalled disks, and of logs that were reopened after running out of
+//! space.
 //!
-//! A broker repeats its report until the metadata agree with it. So a late copy needs no fence: it moves leaders between
-//! replicas that are in sync, and the next report corrects it.
+//! A broker repeats its report until the metadata agrees with it. A delayed duplicate therefore needs no
+//! fencing: it only moves leadership between in-sync replicas, and the next report corrects it.
 
 use super::changes::BrokersAfter;
 use super::{Controller, Plan, PlanContext};
@@ -12,7 +13,8 @@ use crate::metadata::records::Record;
 use crate::sorted::SortedSet;
 
 impl Controller {
-    /// Plans what follows from a broker's report of its disk. What is known already changes nothing.
+    /// Plans the changes that follow from a broker's disk report. A report that matches the metadata produces
+    /// no records.
     pub fn plan_disk_health(
         &self,
         context: PlanContext<'_>,
@@ -26,7 +28,8 @@ impl Controller {
         if !self.latest.takes_disk_health() {
             return Plan { records: Vec::new(), response: Err(BrokerRefusal::UnsupportedVersion) };
         }
-        // One kind at a time, so that no partition changes twice in a batch. The other comes with the next report.
+        // Handle either the fault or the reopened logs, so that no partition changes twice in a batch. The next
+        // report repeats the other part.
         let records = if report.fault == self.latest.disk_fault(sender) {
             self.logs_are_reopened(context, sender, epoch, &report.reopened)
         } else {
@@ -35,7 +38,8 @@ impl Controller {
         Plan { records, response: Ok(()) }
     }
 
-    /// A sick broker gives way to those that are well; one that is well again takes over from those that are still sick.
+    /// Returns the records for a change of a broker's disk fault. A broker with a fault hands leadership to
+    /// healthy replicas, and a recovered broker takes over from leaders that still have a fault.
     fn disk_is(
         &self,
         context: PlanContext<'_>,
@@ -56,8 +60,8 @@ impl Controller {
         records
     }
 
-    /// A log that was opened again has all that it had, unlike one that was made anew. So it may lead if it was the last
-    /// complete one.
+    /// Returns the records that clear the failure of reopened logs. Unlike a recreated log, a reopened log
+    /// still has all its records, so its replica may lead if it was the last complete replica.
     fn logs_are_reopened(
         &self,
         context: PlanContext<'_>,
@@ -69,7 +73,7 @@ impl Controller {
         let mut reopened = Vec::new();
         let mut records = Vec::new();
         for &ReplicaHealth { partition, change, .. } in items {
-            // The log may have failed once more since this was sent.
+            // The log may have failed again since the report was sent.
             let ends_failure =
                 self.latest.reopening(partition, broker).is_some_and(|due| due.change == change);
             if ends_failure && seen.insert(partition) {

@@ -1,45 +1,50 @@
-//! The next state of a partition: reassignment, eligible leaders, election and epochs.
+//! Computes a partition's next state: reassignment progress, eligible leader replicas (ELR), leader and epochs.
 //!
-//! Every change of a partition goes through [`PartitionChange`], so that the rules for all states are in one place:
-//! only active brokers are in the ISR; a replica that leaves an ISR below `min.insync.replicas` stays eligible
-//! (KIP-966); and every new leader has a new leader epoch.
+//! The controller changes partitions through [`PartitionChange`], which enforces these invariants in one place:
 //!
-//! The new leader is the present one if it can stay, else a member of the ISR, else an eligible replica (ELR), the
-//! last leader first. Any other replica can lead only where that is allowed, by `unclean.leader.election.enable` or by
-//! an operator.
+//! - Only active brokers are in the ISR.
+//! - A replica that leaves the ISR stays eligible while the ISR is below `min.insync.replicas` (KIP-966).
+//! - Every new leader gets a new leader epoch.
+//!
+//! An election prefers the current leader, then a member of the ISR, then a member of the ELR, starting with
+//! the last leader. Any other replica can lead only after an unclean election, which
+//! `unclean.leader.election.enable` or an operator must allow.
 
 use crate::ids::{BrokerId, PartitionEpoch};
 use crate::metadata::records::PartitionState;
 use crate::{guard, planted};
 
-/// Which leader is wanted.
+/// The strategy for choosing a partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Election {
-    /// The leader there is, if it can go on; else the best there is.
+    /// Retains the current leader if it can continue, and otherwise elects the best available replica.
     Online,
-    /// The first replica, if it is in sync (KIP-460).
+    /// Elects the preferred leader, the first replica, if it is in sync (KIP-460).
     Preferred,
-    /// Anyone, if there is nobody better.
+    /// Elects any active replica if no in-sync or eligible replica is available, at the risk of losing records.
     Unclean,
 }
 
-/// Which brokers can be counted on, as a plan sees it.
+/// Predicates for the brokers' availability in a leader election, as it will be once the current plan is
+/// applied.
 pub(super) struct Candidates<'a> {
-    /// Whether a broker is active.
+    /// Returns whether a broker is active and its replica of the partition has not failed.
     pub(super) is_active: &'a dyn Fn(BrokerId) -> bool,
-    /// Whether a broker is being drained: it leads only where nobody else can.
+    /// Returns whether a broker is being drained. A drained broker leads only if no other replica can.
     pub(super) is_drained: &'a dyn Fn(BrokerId) -> bool,
 }
 
-/// A broker's data that may be incomplete after an unclean stop.
+/// Describes a broker whose replicas may have lost records, for example in an unclean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lost {
     pub(super) broker: BrokerId,
-    /// Its directory is another one: nothing is left. Otherwise only what was not flushed may be gone.
+    /// Whether the broker lost all its data, for example because its data directory was replaced. If `false`,
+    /// it may have lost only unflushed records.
     pub(super) is_everything: bool,
 }
 
-/// A change of one partition, to be built.
+/// A builder for one partition's next state. `build` applies the rules for reassignment, eligible leaders,
+/// election and epochs.
 pub(super) struct PartitionChange<'a> {
     before: &'a PartitionState,
     replicas: Vec<BrokerId>,
@@ -49,18 +54,19 @@ pub(super) struct PartitionChange<'a> {
     lost: Option<Lost>,
     is_renewed: bool,
     isr_min: usize,
-    /// With how few replicas in sync a leader commits, where that is not `isr_min` for all.
+    /// Returns the `min.insync.replicas` that a given broker would apply as leader. If `None`, `isr_min`
+    /// applies to every broker.
     isr_min_of: Option<&'a dyn Fn(BrokerId) -> i32>,
     election: Election,
     is_unclean_allowed: bool,
     candidates: &'a Candidates<'a>,
-    /// Brokers whose disks are full or stall.
+    /// The brokers whose disks are full or stalled.
     sick: &'a [BrokerId],
 }
 
 impl<'a> PartitionChange<'a> {
-    /// No change yet. `isr_min` is `min.insync.replicas` of the topic, `is_unclean_allowed` its
-    /// `unclean.leader.election.enable`.
+    /// Starts an empty change of the state `before`. `isr_min` is the topic's `min.insync.replicas`, and
+    /// `is_unclean_allowed` is its `unclean.leader.election.enable`.
     pub(super) fn new(
         before: &'a PartitionState,
         isr_min: i32,
@@ -84,29 +90,29 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// The disks of these brokers are full or stall. They lead only where no other member of the ISR is well, and they
-    /// leave an ISR that is large enough without them.
+    /// Sets the brokers whose disks are full or stalled. They lead only if no ISR member is healthy, and they
+    /// leave the ISR if it is large enough without them.
     pub(super) const fn sparing(mut self, sick: &'a [BrokerId]) -> Self {
         self.sick = sick;
         self
     }
 
-    /// Tells with how few replicas in sync each broker would commit records if it led.
+    /// Sets the function that returns the `min.insync.replicas` that each broker would apply as leader.
     pub(super) const fn leaders_need(mut self, isr_min_of: &'a dyn Fn(BrokerId) -> i32) -> Self {
         self.isr_min_of = Some(isr_min_of);
         self
     }
 
-    /// The ISR is to be this one.
+    /// Sets the partition's new ISR.
     pub(super) fn isr(mut self, isr: Vec<BrokerId>) -> Self {
         self.isr = isr;
         self
     }
 
-    /// Whoever is not active leaves the ISR (KIP-841).
+    /// Removes inactive brokers from the ISR (KIP-841).
     pub(super) fn without_inactive(mut self) -> Self {
         self.isr.retain(|member| (self.candidates.is_active)(*member));
-        // PR-06: before KIP-966 the last member stayed, however it died.
+        // PR-06: before KIP-966, the last ISR member stayed in the ISR, even after an unclean shutdown.
         planted!(
             EligibleLeadersKept,
             if self.isr.is_empty() {
@@ -117,7 +123,8 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// A broker's data may be incomplete.
+    /// Removes a broker that may have lost records from the ISR. It also leaves the ELR, unless it is the last
+    /// eligible replica and still has its flushed data.
     pub(super) fn lost(mut self, lost: Lost) -> Self {
         self.isr.retain(|member| *member != lost.broker);
         planted!(
@@ -131,14 +138,18 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// Whoever leads does so in a new epoch: what the leader knows of its followers from before counts no more.
+    /// Forces a new leader epoch even if the leader stays the same, so that the leader discards its record of
+    /// the followers' progress.
     pub(super) const fn renewed(mut self) -> Self {
         self.is_renewed = true;
         self
     }
 
-    /// Replicas come and go (KIP-455); all three lists as they are to be. Members of the ISR that were added and are wanted
-    /// no more go at once if the others are enough; else they stay for now, as replicas that are added and removed again.
+    /// Sets the full replica list and the replicas being added and removed, for a reassignment (KIP-455).
+    ///
+    /// ISR members that an earlier reassignment added and that are missing from `replicas` are dropped
+    /// immediately if the other members satisfy the minimum ISR size. Otherwise they stay for now, listed in
+    /// both `adding` and `removing`.
     pub(super) fn replicas(
         mut self,
         mut replicas: Vec<BrokerId>,
@@ -160,13 +171,13 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// Which leader is wanted.
+    /// Sets the strategy for choosing the leader. The default is `Online`.
     pub(super) const fn election(mut self, election: Election) -> Self {
         self.election = election;
         self
     }
 
-    /// The state that comes of it; `None` if it is the one before.
+    /// Computes the partition's new state. Returns `None` if the state is unchanged.
     pub(super) fn build(mut self) -> Option<PartitionState> {
         self.complete_reassignment();
         self.leave_out_sick();
@@ -187,7 +198,7 @@ impl<'a> PartitionChange<'a> {
         if after == *self.before && !starts_anew {
             return None;
         }
-        // A leader that loses a follower to a reassignment starts anew, so that it does not wait for it.
+        // Removing a replica starts a new leader epoch, so that the leader stops waiting for that follower.
         let loses_replica = self.before.replicas.iter().any(|replica| !after.replicas.contains(replica));
         if after.leader != self.before.leader || loses_replica || starts_anew {
             after.leader_epoch = self.before.leader_epoch.next();
@@ -196,9 +207,11 @@ impl<'a> PartitionChange<'a> {
         Some(after)
     }
 
-    /// A reassignment is complete once everyone it adds is in sync, and of those who stay as many as the topic's minimum.
-    /// Until then nobody is let go: with fewer, what was committed would be on fewer replicas than were promised, and one
-    /// loss more could take it.
+    /// Completes the ongoing reassignment if all added replicas are in sync and the remaining ISR satisfies
+    /// `min.insync.replicas`.
+    ///
+    /// No replica is removed earlier. Otherwise committed records would be on fewer replicas than promised, and
+    /// one more failure could lose them.
     fn complete_reassignment(&mut self) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
@@ -223,7 +236,8 @@ impl<'a> PartitionChange<'a> {
         (self.candidates.is_active)(broker) && !self.sick.contains(&broker)
     }
 
-    /// A sick member would hold up every write for `replica.lag.time.max.ms`.
+    /// Removes brokers with disk faults from the ISR if enough healthy members remain. Such a member would
+    /// delay every write for `replica.lag.time.max.ms`.
     fn leave_out_sick(&mut self) {
         let well = self.isr.iter().filter(|member| self.is_well(**member)).count();
         if well >= self.isr_min {
@@ -231,7 +245,8 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Whether the ISR is large enough for its leader to commit records. Nobody outside of it is eligible then.
+    /// Whether the ISR of `after` is large enough for its leader to commit records. If so, replicas outside the
+    /// ISR are no longer eligible to lead.
     fn commits(&self, after: &PartitionState) -> bool {
         let isr_min = match (after.leader, self.isr_min_of) {
             (Some(leader), Some(isr_min_of)) => usize::try_from(isr_min_of(leader)).unwrap_or(1),
@@ -240,7 +255,8 @@ impl<'a> PartitionChange<'a> {
         after.isr.len() >= isr_min.min(after.replicas.len())
     }
 
-    /// The ELR: whoever has been in sync since the last record was committed.
+    /// Sets the ELR of `after` to the replicas outside its ISR that were previously in the ISR or ELR, and so
+    /// have all committed records.
     fn keep_eligible(&self, after: &mut PartitionState) {
         let was_complete = |broker: &BrokerId| {
             let was_in = self.before.elr.contains(broker) || self.before.isr.contains(broker);
@@ -249,7 +265,8 @@ impl<'a> PartitionChange<'a> {
         let mut elr: Vec<BrokerId> = after.replicas.iter().copied().filter(was_complete).collect();
         if let Some(lost) = self.lost {
             let rest: Vec<_> = elr.iter().copied().filter(|broker| *broker != lost.broker).collect();
-            // The last one there is stays, unless it is blank: what it has flushed is more than nothing.
+            // The last eligible replica stays unless it lost all its data: its flushed records are better than
+            // none.
             if lost.is_everything || !rest.is_empty() || !after.isr.is_empty() {
                 elr = rest;
             }
@@ -258,8 +275,10 @@ impl<'a> PartitionChange<'a> {
         after.elr = elr;
     }
 
-    /// Where no replica is in sync, an unclean election may follow. It takes the last leader, or else the first replica. A
-    /// broker with a new disk must be neither: any other replica has more records, and would cut them off to follow it.
+    /// Makes a broker that lost all its data the last choice for an unclean election, if the ISR is empty.
+    ///
+    /// An unclean election picks the last leader, or else the first replica. The empty broker must be neither,
+    /// because the other replicas have more records and would truncate them to follow it.
     fn put_blank_last(&self, after: &mut PartitionState) {
         let Some(Lost { broker: blank, is_everything: true }) = self.lost else { return };
         if !after.isr.is_empty() {
@@ -345,7 +364,8 @@ mod tests {
         ids.iter().map(ToString::to_string).collect()
     }
 
-    /// `replicas isr elr leader`, with 0 for nobody.
+    /// Parses a partition state written as `replicas isr elr leader`, with one digit per broker. `-` is an
+    /// empty list, and leader 0 means no leader.
     fn state(text: &str) -> PartitionState {
         let mut words = text.split(' ').map(|word| word.replace('-', ""));
         let mut next = || ids(&words.next().unwrap_or_default());
@@ -360,6 +380,7 @@ mod tests {
         }
     }
 
+    /// Formats a partition state in the notation that `state` parses.
     fn told(state: &PartitionState) -> String {
         let or_dash = |ids: &[BrokerId]| if ids.is_empty() { "-".to_owned() } else { digits(ids) };
         let leader = state.leader.unwrap_or(b(0));
@@ -371,7 +392,8 @@ mod tests {
         then(&Candidates { is_active: &|broker| active.contains(&broker), is_drained: &|_| false })
     }
 
-    /// A partition of `min.insync.replicas` 2 after only `active` are left.
+    /// Returns the formatted state of a partition with `min.insync.replicas=2` after all brokers but `active`
+    /// are fenced, or `same` if it is unchanged.
     fn fenced(before: &str, active: &str, is_unclean_allowed: bool) -> String {
         with_active(active, |candidates| {
             let before = state(before);
@@ -391,7 +413,7 @@ mod tests {
             ("123 3 2 3", "1", "123 - 23 0"),
             ("123 - 23 0", "1", "same"),
             ("123 - 23 0", "13", "123 3 2 3"),
-            // One replica needs only itself to be in sync.
+            // A partition with a single replica meets the minimum with that replica alone.
             ("1 1 - 1", "2", "1 - 1 0"),
             ("1 - 1 0", "1", "1 1 - 1"),
         ] {
@@ -403,7 +425,7 @@ mod tests {
     fn anyone_leads_only_where_that_is_allowed_and_then_nobody_else_is_eligible() {
         assert_eq!(fenced("123 - 23 0", "1", true), "123 1 - 1");
         assert_eq!(fenced("123 3 2 3", "1", true), "123 1 - 1");
-        assert_eq!(fenced("123 3 2 3", "12", true), "123 2 3 2", "the eligible come first");
+        assert_eq!(fenced("123 3 2 3", "12", true), "123 2 3 2", "eligible replicas take precedence");
     }
 
     #[test]
@@ -411,7 +433,8 @@ mod tests {
         for (before, is_everything, expect) in [
             ("123 123 - 1", false, "123 23 - 2"),
             ("123 12 - 1", false, "123 2 - 2"),
-            // 1 was the only complete one, 2 and 3 still are what they were when the ISR fell below 2.
+            // Broker 1 was the only ISR member. Brokers 2 and 3 still have all records committed before the ISR
+            // fell below 2.
             ("123 1 23 1", false, "123 2 3 2"),
             ("123 - 1 0", false, "same"),
             ("123 - 1 0", true, "231 - - 0"),
@@ -425,7 +448,7 @@ mod tests {
                     PartitionChange::new(&before, 2, false, candidates).without_inactive().lost(lost);
                 change.build().map_or_else(|| "same".to_owned(), |after| told(&after))
             });
-            assert_eq!(after, expect, "{before}, everything: {is_everything}");
+            assert_eq!(after, expect, "{before}, total loss: {is_everything}");
         }
     }
 
@@ -435,7 +458,7 @@ mod tests {
             let lost = Lost { broker: b(1), is_everything: true };
             PartitionChange::new(&state("12 1 - 1"), 1, false, others).without_inactive().lost(lost).build()
         });
-        let blank = blank.expect("nobody leads");
+        let blank = blank.expect("the partition loses its leader");
         for (active, leader) in [("12", 2), ("1", 1)] {
             let elected = with_active(active, |candidates| {
                 PartitionChange::new(&blank, 1, false, candidates).election(Election::Unclean).build()
@@ -448,11 +471,11 @@ mod tests {
     fn the_last_leader_is_the_first_of_the_eligible() {
         let before = with_active("", |none| {
             let before = state("123 3 12 3");
-            PartitionChange::new(&before, 3, false, none).without_inactive().build().expect("nobody leads")
+            PartitionChange::new(&before, 3, false, none).without_inactive().build().expect("the partition loses its leader")
         });
         assert_eq!((told(&before).as_str(), before.last_leader), ("123 - 123 0", Some(b(3))));
         with_active("123", |all| {
-            let after = PartitionChange::new(&before, 3, false, all).build().expect("somebody leads");
+            let after = PartitionChange::new(&before, 3, false, all).build().expect("a leader is elected");
             assert_eq!((told(&after).as_str(), after.last_leader), ("123 3 12 3", None));
         });
     }
@@ -462,9 +485,9 @@ mod tests {
         with_active("123", |all| {
             let before = state("123 123 - 1");
             let change = |isr: &str| PartitionChange::new(&before, 2, false, all).isr(ids(isr));
-            let shrunk = change("12").build().expect("the ISR is another");
+            let shrunk = change("12").build().expect("the ISR changes");
             assert_eq!((shrunk.leader_epoch, shrunk.partition_epoch), (LeaderEpoch(5), PartitionEpoch(10)));
-            let moved = change("23").build().expect("the leader is another");
+            let moved = change("23").build().expect("the leader changes");
             assert_eq!((moved.leader_epoch, moved.partition_epoch), (LeaderEpoch(6), PartitionEpoch(10)));
             assert_eq!(moved.leader, Some(b(2)));
         });
@@ -504,34 +527,35 @@ mod tests {
             let mut before = state("4321 321 - 1");
             (before.adding, before.removing) = (ids("4"), ids("1"));
             let change = |isr: &str| PartitionChange::new(&before, 2, false, all).isr(ids(isr)).build();
-            let waits = change("31").expect("the ISR is another");
+            let waits = change("31").expect("the ISR changes");
             assert_eq!((told(&waits).as_str(), waits.is_reassigned()), ("4321 31 - 1", true));
-            let done = change("4321").expect("it is complete");
+            let done = change("4321").expect("the reassignment completes");
             assert_eq!((told(&done).as_str(), done.is_reassigned()), ("432 432 - 4", false));
             assert_eq!(done.leader_epoch, LeaderEpoch(6));
-            assert!(!done.is_unclean_election(&before), "4 is in sync, as the leader has said");
+            assert!(!done.is_unclean_election(&before), "4 is in sync, as reported by the leader");
         });
     }
 
     #[test]
     fn a_replica_that_was_added_stays_while_a_cancelled_reassignment_needs_it() {
         with_active("123", |all| {
-            // From 1 and 2 to 2 and 3, of which 3 has caught up and 2 lags.
+            // A reassignment from brokers 1 and 2 to brokers 2 and 3. Broker 3 has caught up, and broker 2
+            // lags.
             let mut before = state("231 13 - 1");
             (before.adding, before.removing) = (ids("3"), ids("1"));
             let cancel = |before: &PartitionState| {
                 let change = PartitionChange::new(before, 2, false, all);
                 change.replicas(ids("21"), Vec::new(), Vec::new()).build()
             };
-            let waits = cancel(&before).expect("the reassignment is another");
+            let waits = cancel(&before).expect("the reassignment changes");
             assert_eq!(told(&waits), "213 13 - 1");
             assert_eq!((digits(&waits.adding), digits(&waits.removing)), ("3".to_owned(), "3".to_owned()));
-            assert_eq!(cancel(&waits), None, "once more changes nothing");
+            assert_eq!(cancel(&waits), None, "cancelling again changes nothing");
             let done = PartitionChange::new(&waits, 2, false, all).isr(ids("132")).build();
             let done = done.expect("2 has caught up");
             assert_eq!((told(&done).as_str(), done.is_reassigned()), ("21 12 - 1", false));
             before.isr = ids("123");
-            let at_once = cancel(&before).expect("it ends");
+            let at_once = cancel(&before).expect("the reassignment ends");
             assert_eq!((told(&at_once).as_str(), at_once.is_reassigned()), ("21 12 - 1", false));
         });
     }
@@ -541,15 +565,15 @@ mod tests {
         with_active("123", |all| {
             let before = state("123 12 - 1");
             let change = PartitionChange::new(&before, 2, false, all);
-            let begun = change.replicas(ids("312"), Vec::new(), ids("1")).build().expect("it begins");
-            // With 2 alone everything that 1 and 2 have committed would be on one replica.
+            let begun = change.replicas(ids("312"), Vec::new(), ids("1")).build().expect("the reassignment starts");
+            // Removing broker 1 now would leave the committed records on broker 2 alone.
             assert_eq!((told(&begun).as_str(), begun.is_reassigned()), ("312 12 - 1", true));
             let done = PartitionChange::new(&begun, 2, false, all).isr(ids("123")).build();
             let done = done.expect("3 has caught up");
             assert_eq!((told(&done).as_str(), done.is_reassigned()), ("32 23 - 3", false));
-            // Where fewer replicas are wanted than the minimum, all of them will do.
+            // If the target has fewer replicas than the minimum, it is enough that all of them are in sync.
             let change = PartitionChange::new(&before, 2, false, all);
-            let one = change.replicas(ids("12"), Vec::new(), ids("2")).build().expect("it is complete");
+            let one = change.replicas(ids("12"), Vec::new(), ids("2")).build().expect("the reassignment completes");
             assert_eq!((told(&one).as_str(), one.is_reassigned()), ("1 1 - 1", false));
         });
     }

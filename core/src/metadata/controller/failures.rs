@@ -1,12 +1,13 @@
-//! Replicas whose logs failed: who leads instead, and when such a replica comes back (KIP-858).
+//! Handles replicas whose logs have failed: elects other leaders, and clears the failure once the replica is
+//! recreated (KIP-858).
 //!
-//! A broker with one failed log goes on serving its other partitions, so its heartbeats do not show the failure. It
-//! reports it. The replica then leaves ISR and ELR if another complete one is left, and that one leads. The last
-//! complete replica stays where it is, as Kafka keeps the last member of an ISR: its log may hold all that is left of
-//! the records.
+//! A broker with one failed log continues to serve its other partitions, so its heartbeats do not reveal the
+//! failure, and it sends a separate report. The failed replica then leaves the ISR and ELR if another complete
+//! replica remains, and that replica leads. The last complete replica stays eligible, just as Kafka retains the
+//! last member of an ISR: its log may hold the only copy of the records.
 //!
-//! None of this is written while nodes of releases that cannot read it may be in the cluster: see
-//! [`FORMAT_FEATURE`](crate::metadata::FORMAT_FEATURE).
+//! The controller writes none of these records while the cluster may contain nodes of releases that cannot read
+//! them: see [`FORMAT_FEATURE`](crate::metadata::FORMAT_FEATURE).
 
 use super::brokers::counts_on;
 use super::changes::BrokersAfter;
@@ -19,8 +20,8 @@ use crate::metadata::records::Record;
 use crate::sorted::SortedMap;
 
 impl Controller {
-    /// Plans what follows from logs that failed on a broker, and from replicas that were made anew. What is known
-    /// already, and what concerns no replica of the broker, changes nothing.
+    /// Plans the changes that follow from a broker's report of failed logs and recreated replicas. Ignores
+    /// stale items and items for partitions that the broker does not host.
     pub fn plan_replica_health(
         &self,
         context: PlanContext<'_>,
@@ -46,7 +47,8 @@ impl Controller {
         for (partition, ReplicaHealth { is_failed, change, .. }) in news {
             let Some(topic) = self.latest.topic_by_id(partition.topic_id) else { continue };
             let Some(before) = topic.partitions.get(&partition.partition) else { continue };
-            // A late copy of what was said before, or it is made anew and nobody knows that it had failed.
+            // Skip a delayed duplicate of an earlier report, and a recreated replica whose failure was never
+            // recorded.
             let is_late =
                 !guard!(HealthReportInOrder, change > self.latest.failures.change(partition, sender));
             let is_news = !is_late && (is_failed || self.latest.is_failed(partition, sender));
@@ -64,8 +66,8 @@ impl Controller {
                 change,
             });
             if is_failed {
-                // In a new epoch, whoever leads: what it knows of the failed log's progress would let the empty one that
-                // comes in its place join the ISR.
+                // Force a new leader epoch even if the leader stays. Otherwise the leader's record of the
+                // failed log's progress would let the empty replacement log join the ISR.
                 let lost = Lost { broker: sender, is_everything: false };
                 let which = (&**topic, partition.partition);
                 let state = self.change_partition(context, &brokers, which, before, |change| {

@@ -1,4 +1,4 @@
-//! Changes of the feature levels that the cluster has finalized (KIP-584, KIP-1022).
+//! Plans changes to the cluster's finalized feature levels (KIP-584, KIP-1022).
 
 use super::{ApiError, Controller, Plan};
 use crate::metadata::features::FORMAT_FEATURE;
@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-/// Numbers of the upgrade types, as Kafka's.
+/// Kafka's wire values for the upgrade types of an UpdateFeatures request.
 mod upgrade_type {
     pub(super) const UPGRADE: i8 = 1;
     pub(super) const SAFE_DOWNGRADE: i8 = 2;
@@ -17,7 +17,7 @@ mod upgrade_type {
 }
 
 impl Controller {
-    /// Plans new levels of features: all of a request, or none.
+    /// Plans an UpdateFeatures request atomically: if any update is invalid, no feature level changes.
     pub fn plan_update_features(&self, request: &UpdateFeaturesRequest) -> Plan<UpdateFeaturesResponse> {
         let mut levels = SortedMap::new();
         for update in &request.feature_updates {
@@ -99,7 +99,8 @@ impl Controller {
     }
 }
 
-/// Nothing is done of a request of which one update is wrong (KIP-1022); clients before that get a result for each.
+/// Builds the response that rejects an entire UpdateFeatures request because one update is invalid (KIP-1022).
+/// The error is repeated for each feature, for clients that predate that KIP.
 fn refused(request: &UpdateFeaturesRequest, refusal: &ApiError) -> UpdateFeaturesResponse {
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature.clone(),

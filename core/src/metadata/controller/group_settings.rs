@@ -1,12 +1,13 @@
-//! Checks of the settings of groups: each by itself, against the limits of the broker, and against each other.
+//! Validates group-level settings: individually, against the broker's limits, and against each other.
 
 use crate::config::{BROKER, ConfigMap, GROUP, Layers};
 use crate::metadata::topic_name;
 
-/// The families of settings in which a session must outlive a heartbeat.
+/// The group types whose session timeout must exceed their heartbeat interval. Each is the prefix of that
+/// type's settings.
 const FAMILIES: [&str; 3] = ["consumer", "share", "streams"];
 
-/// Checks all settings of a group, as Kafka's `GroupConfig` does.
+/// Validates all settings of a group, as Kafka's `GroupConfig` does.
 pub(super) fn validate(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), String> {
     for (name, value) in settings {
         let definition = GROUP.lookup(name).map_err(|error| error.to_string())?;
@@ -19,7 +20,8 @@ pub(super) fn validate(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), 
     FAMILIES.into_iter().try_for_each(|family| check_session(layers, settings, family))
 }
 
-/// A topic for dead letters has a name that topics can have, of the kind that the brokers ask for.
+/// Checks that the group's dead-letter topic, if set, has a valid topic name with the prefix that the brokers
+/// require.
 fn check_dead_letters(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), String> {
     const NAME: &str = "errors.deadletterqueue.topic.name";
     const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
@@ -39,7 +41,9 @@ fn check_dead_letters(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), S
     }
 }
 
-/// The bounds of `consumer.session.timeout.ms` are the broker's `group.consumer.min.session.timeout.ms` and `max`.
+/// Checks a numeric group setting against the broker's bounds for it. For example,
+/// `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` bound
+/// `consumer.session.timeout.ms`.
 fn check_bounds(layers: &Layers<'_>, name: &str, value: i64) -> Result<(), String> {
     let bound = |which: &str| {
         let (family, setting) = match name {
@@ -64,10 +68,12 @@ fn check_bounds(layers: &Layers<'_>, name: &str, value: i64) -> Result<(), Strin
     }
 }
 
+/// Checks that the group's session timeout is longer than its heartbeat interval.
 fn check_session(layers: &Layers<'_>, settings: &ConfigMap, family: &str) -> Result<(), String> {
     let [session, heartbeat] =
         ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{family}.{name}"));
-    // A broker's own settings are its operator's business: a group is not refused what it did not ask for.
+    // If the group overrides neither value, any conflict comes from the broker's settings, so the group's
+    // settings are accepted.
     if !settings.contains_key(&session) && !settings.contains_key(&heartbeat) {
         return Ok(());
     }

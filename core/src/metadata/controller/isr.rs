@@ -1,8 +1,8 @@
-//! AlterPartition: a leader changes its ISR, by compare-and-set (KIP-497, KIP-841, KIP-903).
+//! Handles AlterPartition, with which a leader changes its ISR by compare-and-set (KIP-497, KIP-841, KIP-903).
 //!
-//! The controller accepts a change only from the present leader, only if that leader knows the present state of the
-//! partition, and only if each member is still the process that caught up. Otherwise an old leader, a late request or
-//! a restarted follower could undo a later decision.
+//! The controller accepts a change only if it comes from the current leader, the leader knows the partition's
+//! current epochs, and each member is still the incarnation that caught up. Otherwise a former leader, a
+//! delayed request or a restarted follower could undo a later decision.
 
 use super::changes::BrokersAfter;
 use super::{Controller, Plan, PlanContext};
@@ -15,11 +15,12 @@ use crate::metadata::peer::{
 use crate::metadata::records::{PartitionState, Record};
 use crate::sorted::SortedSet;
 
-/// What became of each item.
+/// The result for each partition of an AlterPartition request, in request order.
 pub type AlteredPartitions = Vec<Result<AlteredPartition, AlterPartitionRefusal>>;
 
 impl Controller {
-    /// Plans the changes that a leader wants, each by itself.
+    /// Plans the ISR changes of a leader's AlterPartition request. Each partition succeeds or fails
+    /// independently.
     pub fn plan_alter_partitions(
         &self,
         context: PlanContext<'_>,
@@ -68,13 +69,14 @@ impl Controller {
         if item.isr.iter().any(|member| self.latest.is_kept_out(before, member.id)) {
             return Err(AlterPartitionRefusal::IneligibleReplica);
         }
-        // In the order of the replicas, as everywhere.
+        // The controller always lists the ISR in replica order.
         let in_isr = |replica: &BrokerId| item.isr.iter().any(|member| member.id == *replica);
         let isr: Vec<_> = before.replicas.iter().copied().filter(in_isr).collect();
         let brokers = BrokersAfter::new(&self.latest);
         let which = (topic, item.partition.partition);
         let after = self.change_partition(context, &brokers, which, before, |change| change.isr(isr.clone()));
-        // A change to what is, is one nevertheless: the sender waits for an epoch beyond its own.
+        // Bump the partition epoch even if nothing changes, because the sender waits for an epoch above its
+        // own.
         Ok(after.unwrap_or_else(|| PartitionState {
             partition_epoch: crate::ids::PartitionEpoch(before.partition_epoch.0 + 1),
             ..before.clone()

@@ -1,5 +1,5 @@
-//! Elections on request: ElectLeaders (KIP-183, KIP-460), moving leadership back to the first replicas, and draining a
-//! broker.
+//! Plans requested leader elections: ElectLeaders (KIP-183, KIP-460), automatic rebalancing to preferred
+//! leaders, draining a broker, and re-evaluation after settings change.
 
 use super::changes::BrokersAfter;
 use super::election::Election;
@@ -16,10 +16,11 @@ use highwater_protocol::messages::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-/// The most leaders that are moved back at a time, as in Kafka.
+/// The maximum number of partitions that one rebalance moves to their preferred leaders, as in Kafka.
 const REBALANCED_PER_TURN_MAX: usize = 1000;
 
-/// The brokers that do not lead all the partitions of which they are the first replica, each with the number of those partitions.
+/// Counts, for each broker, the partitions that have it as preferred leader but are not led by it. Brokers with
+/// a count of zero are omitted.
 pub fn leader_imbalance(image: &MetadataImage) -> SortedMap<BrokerId, usize> {
     let mut brokers: SortedMap<BrokerId, usize> = SortedMap::new();
     for state in image.topics().flat_map(|topic| topic.partitions.values()) {
@@ -72,7 +73,8 @@ impl Controller {
                             records.extend(planned);
                             ErrorCode::None
                         }
-                        // Of all partitions, those that need nothing are not worth a word.
+                        // A request for all partitions omits the partitions that need no election from its
+                        // response.
                         Err(ErrorCode::ElectionNotNeeded) if is_all => continue,
                         Err(code) => code,
                     };
@@ -109,7 +111,7 @@ impl Controller {
             return Err(ErrorCode::ElectionNotNeeded);
         }
         let loses_schemas = election == Election::Unclean && topic.id == SCHEMAS_TOPIC_ID;
-        // A node of an earlier level would give the lost ids again.
+        // Below this metadata level, a node would assign the lost schema ids again.
         if loses_schemas && (is_one_of_all || self.latest.level(FORMAT_FEATURE) < FORMAT_SCHEMA_LOSSES) {
             return Err(ErrorCode::PolicyViolation);
         }
@@ -126,14 +128,15 @@ impl Controller {
         if loses_schemas {
             state.leader_epoch = epoch_after_loss(before.leader_epoch).ok_or(ErrorCode::PolicyViolation)?;
         }
-        // A new leader may be all that a move away from lost brokers has waited for, and no change of its ISR would follow.
+        // A reassignment away from lost brokers may have been waiting only for a leader. Complete it now,
+        // because no ISR change will follow.
         let moved = self.change_partition(context, brokers, which, &state, |change| change);
         let record = |state| Record::PartitionChange { partition: at(topic.id, index), state };
         Ok(std::iter::once(state).chain(moved).map(record).collect())
     }
 
-    /// Plans that preferred leaders lead again (`auto.leader.rebalance.enable`), wherever they can; answers how
-    /// many partitions move.
+    /// Plans to move leadership back to the preferred leaders where possible (`auto.leader.rebalance.enable`).
+    /// Replies with the number of changed partitions.
     pub fn plan_rebalance_leaders(&self, context: PlanContext<'_>) -> Plan<usize> {
         let brokers = BrokersAfter::new(&self.latest);
         let lacking: SortedSet<BrokerId> = leader_imbalance(&self.latest)
@@ -154,23 +157,26 @@ impl Controller {
         Plan { response: records.len(), records }
     }
 
-    /// The records by which a broker that is drained from now on leads no more where somebody else can.
+    /// Returns the records that move leadership away from the newly drained broker `id`, for each partition
+    /// that another replica can lead.
     pub(super) fn drain(&self, context: PlanContext<'_>, id: BrokerId) -> Vec<Record> {
         let mut brokers = BrokersAfter::new(&self.latest);
         brokers.drained.insert(id);
         self.change_partitions(context, &brokers, |state| state.leader == Some(id), |change| change)
     }
 
-    /// Plans what the settings that apply now mean for all partitions. They may have been decided under others: by another
-    /// controller, or before a broker came with another file.
+    /// Re-evaluates the leaders and eligible leaders of all partitions under the current settings. They may
+    /// have been decided under different settings: by another controller, or before a broker registered with a
+    /// different configuration file.
     pub fn plan_reconsider_elections(&self, context: PlanContext<'_>) -> Plan<()> {
         let records = self.latest.topics().flat_map(|topic| self.reconsider_topic(context, topic));
         Plan { records: records.collect(), response: () }
     }
 
-    /// The records of what a topic's new settings mean for its partitions: with a lower `min.insync.replicas`
-    /// records are acknowledged again that those who were eligible until now do not have; and where anyone may lead,
-    /// somebody does.
+    /// Returns the records that adapt a topic's partitions to its current settings.
+    ///
+    /// A lower `min.insync.replicas` can clear the ELR, because the leader again acknowledges records that the
+    /// ELR members lack. If unclean elections are enabled, a leaderless partition can get a leader.
     pub(super) fn reconsider_topic(&self, context: PlanContext<'_>, topic: &Topic) -> Vec<Record> {
         let brokers = BrokersAfter::new(&self.latest);
         let change = |(index, before): (&PartitionIndex, &PartitionState)| {

@@ -1,8 +1,9 @@
-//! Brokers that start, fall silent and stop: what their heartbeats, or the lack of them, mean for partitions.
+//! Plans the changes of broker states and partitions that follow from heartbeats and expired sessions.
+//! [`BrokerState`] lists the transitions.
 //!
-//! A broker that is let in leads the partitions that have no leader. One that falls silent or stops leaves every ISR,
-//! and others lead its partitions. All of that is one batch of records, so that nobody sees a fenced broker without
-//! its successors.
+//! An unfenced broker can take over its leaderless partitions. A broker that is fenced or shuts down leaves
+//! every ISR, and other replicas take over its partitions. Each transition is one batch of records, so that no
+//! node sees a fenced broker without the leaders that replace it.
 
 use super::brokers::counts_on;
 use super::changes::BrokersAfter;
@@ -13,8 +14,9 @@ use crate::metadata::peer::{BrokerHeartbeat, BrokerRefusal, HeartbeatReply};
 use crate::metadata::records::{BrokerState, Record};
 
 impl Controller {
-    /// Plans what follows from a heartbeat; mostly nothing. `may_stop` of the answer says only that the broker leads
-    /// nothing: whether the others know is not for a plan to tell.
+    /// Plans the state change, if any, that follows from a broker's heartbeat. `may_stop` in the reply means
+    /// only that the broker leads no partition; the caller must also check that the other brokers know the new
+    /// leaders.
     pub fn plan_heartbeat(
         &self,
         context: PlanContext<'_>,
@@ -26,12 +28,13 @@ impl Controller {
         }
         let epoch = heartbeat.broker_epoch;
         let state = self.latest.broker(id).map_or(BrokerState::Fenced, |registration| registration.state);
-        // A broker that is let in gets a lease. So it must know by then that others lead the partitions which it led.
+        // An unfenced broker receives a lease, so it must already know that other brokers lead its former
+        // partitions.
         let fenced_at = self.fenced_at.get(&id).copied().unwrap_or(self.replayed_from);
         let is_caught_up = guard!(UnfenceCaughtUp, heartbeat.metadata_offset.0 >= epoch.0.max(fenced_at.0));
         let next = match state {
-            // A broker asks for the fence only before it is let in. If it is active, such a heartbeat is late, and obeying it
-            // would fence a broker that holds a lease (O48).
+            // A broker requests fencing only before it is first unfenced. If it is already active, such a
+            // heartbeat is stale, and obeying it would fence a broker that holds a lease (O48).
             BrokerState::Active if heartbeat.wants_shutdown => BrokerState::Stopping,
             BrokerState::Fenced if is_caught_up && !heartbeat.wants_fence && !heartbeat.wants_shutdown => {
                 BrokerState::Active
@@ -47,7 +50,7 @@ impl Controller {
         Plan { records, response: Ok(reply) }
     }
 
-    /// Plans that brokers of which nothing is heard any more are fenced; answers which of them were not before.
+    /// Plans to fence the brokers whose sessions have expired. Replies with those that were not already fenced.
     pub fn plan_fence_brokers(&self, context: PlanContext<'_>, silent: &[BrokerId]) -> Plan<Vec<BrokerId>> {
         let mut fenced = Vec::new();
         let mut records = Vec::new();
@@ -63,7 +66,7 @@ impl Controller {
         Plan { records, response: fenced }
     }
 
-    /// The records of a broker's new state and of what follows for partitions.
+    /// Returns the record of a broker's new state, followed by the resulting partition changes.
     fn records_of(
         &self,
         context: PlanContext<'_>,
@@ -84,7 +87,8 @@ impl Controller {
         records
     }
 
-    /// What brokers that are active no more leave behind.
+    /// Returns the records that remove the `deactivated` brokers from every ISR and elect new leaders for their
+    /// partitions.
     fn leave(&self, context: PlanContext<'_>, gone: &[BrokerId]) -> Vec<Record> {
         self.change_partitions(
             context,

@@ -1,6 +1,7 @@
-//! Keeps a new default of this cluster from deleting records of mirror topics.
+//! Prevents a change of this cluster's broker defaults from deleting records of mirror topics.
 //!
-//! The mirror would give them the source's value in its next round, but retention and the cleaner may come first.
+//! The mirror would set the source's value on those topics in its next round, but retention or compaction might
+//! run first.
 
 use super::{Controller, PlanContext};
 use crate::config::TOPIC;
@@ -9,7 +10,8 @@ use crate::metadata::{MetadataImage, SettingRule};
 use crate::sorted::SortedSet;
 
 impl Controller {
-    /// Gives mirror topics the defaults that `changes` replace as their own settings.
+    /// Returns records that copy the old defaults into the settings of mirror topics, where the new defaults in
+    /// `changes` could delete records.
     pub(super) fn pin_mirror_defaults(&self, context: PlanContext<'_>, changes: &[Record]) -> Vec<Record> {
         let brokers = SortedSet::from_iter(changes.iter().filter_map(|record| match record {
             Record::Config { resource: ConfigResource::Broker(id), .. } => Some(*id),
@@ -27,7 +29,7 @@ impl Controller {
             let resource = ConfigResource::Topic(topic.id);
             let own = self.latest.config(&resource);
             for name in SettingRule::DELETING {
-                let definition = TOPIC.definition(name).expect("it is a setting of topics");
+                let definition = TOPIC.definition(name).expect("the name is a topic setting");
                 let value = |image: &MetadataImage, broker| {
                     image
                         .layers(broker, context.fixed)

@@ -1,9 +1,16 @@
-//! The controller: it plans changes of the metadata and replays them.
+//! The controller, which plans changes to the metadata and replays them.
 //!
-//! A function `plan_...` takes a request and returns records and an answer; nothing has changed yet. The shell appends
-//! the records to the metadata log and calls [`Controller::appended`], after which the next plan sees them. When the
-//! log reports them as committed, [`Controller::committed`] returns the new image, and the answer leaves. If this node
-//! stops being the active controller before that, [`Controller::abandon`] drops them.
+//! A change passes through these steps:
+//!
+//! 1. A `plan_...` method takes a request and returns a [`Plan`] with records and a response. Nothing has
+//!    changed yet.
+//! 2. The shell appends the records to the metadata log and calls [`Controller::on_appended`]. Later plans see
+//!    them.
+//! 3. When the log has committed the records, [`Controller::on_committed`] returns the new image, and the shell
+//!    sends the response.
+//!
+//! If this node stops being the active controller before the commit, [`Controller::discard_pending`] drops the
+//! records.
 
 mod acls;
 mod brokers;
@@ -51,33 +58,36 @@ pub use reassignment::answer_reassignments;
 pub use sessions::{Expired, SessionLimits, Sessions};
 pub use tokens::{TokenChange, TokenContext};
 
-/// What a plan comes to: records for the log, and the answer for when they are committed. Without records (nothing
-/// to change, only refusals, or a request that only asks) the answer may leave at once.
+/// The controller's decision on a request: records to append to the metadata log, and the response to send once
+/// they are committed.
+///
+/// A plan has no records if nothing changes, everything was rejected, or the request is read-only. Its response
+/// may then be sent immediately.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan<R> {
-    /// For the metadata log, as one batch.
+    /// The records to append to the metadata log as one batch.
     pub records: Vec<Record>,
-    /// The answer.
+    /// The response to send once the records are committed.
     pub response: R,
 }
 
 impl<R> Plan<R> {
-    /// The same records with another answer.
+    /// Transforms the plan's response and leaves its records unchanged.
     pub fn map<T>(self, answer: impl FnOnce(R) -> T) -> Plan<T> {
         Plan { records: self.records, response: answer(self.response) }
     }
 }
 
-/// Whose settings are the defaults of a plan.
+/// The node on which the controller plans a change. Its settings supply the defaults for the plan.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanContext<'a> {
-    /// The broker that plans.
+    /// The id of the node that runs the controller.
     pub node: BrokerId,
-    /// What its file, environment and command line say.
+    /// The node's static settings, from its configuration file, environment and command line.
     pub fixed: &'a ConfigMap,
 }
 
-/// Why one item of a request is refused.
+/// The error code and message with which the controller rejects one item of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ApiError {
     pub(super) code: ErrorCode,
@@ -90,41 +100,46 @@ impl ApiError {
     }
 }
 
-/// What [`Controller::committed`] gives out.
+/// A newly committed metadata image and the records that led to it, as returned by
+/// [`Controller::on_committed`].
 #[derive(Clone, Debug)]
 pub struct Committed {
-    /// For everybody to swap in.
+    /// The new committed image, which replaces the previous one for all readers.
     pub image: Arc<MetadataImage>,
-    /// What was committed since the image before, for those who act on changes: partitions to open or delete.
+    /// The records committed since the previous image, for components that react to changes, such as by opening
+    /// or deleting partitions.
     pub records: Vec<Record>,
 }
 
-/// An appended batch that is not committed yet.
+/// A batch that was appended to the metadata log and is not committed yet.
 #[derive(Clone, Debug)]
 struct Pending {
     records: Vec<Record>,
-    /// Records of the quorum itself, which have no meaning here but take offsets.
+    /// The number of quorum control records in the batch. They occupy offsets but do not change the metadata.
     passed: i64,
+    /// The metadata image after this batch.
     image: MetadataImage,
 }
 
-/// The state of the controller.
+/// The controller's metadata state: the committed image, and the appended batches that still await their
+/// commit.
 #[derive(Clone, Debug, Default)]
 pub struct Controller {
-    /// Everything appended: what plans see.
+    /// The image of all appended records, including uncommitted ones. Plans are based on this image.
     latest: MetadataImage,
-    /// Everything committed: what answers see.
+    /// The image of all committed records. Read-only requests are served from this image.
     committed: Arc<MetadataImage>,
-    /// Between the two, oldest first.
+    /// The batches that are appended but not yet committed, oldest first.
     pending: VecDeque<Pending>,
-    /// Where the batch ends that last fenced each broker. For other brokers that is no later than `replayed_from`.
+    /// For each broker, the end offset of the batch that last fenced it. A broker without an entry was last
+    /// fenced at or before `replayed_from`.
     fenced_at: SortedMap<BrokerId, Offset>,
-    /// The offset of the image with which this state began.
+    /// The offset of the image from which this controller was created or last restored.
     replayed_from: Offset,
 }
 
 impl Controller {
-    /// A controller that continues a log whose replay is `image`.
+    /// Creates a controller that continues from `image`, the result of replaying the committed log.
     pub fn new(image: MetadataImage) -> Self {
         Self {
             committed: Arc::new(image.clone()),
@@ -134,18 +149,18 @@ impl Controller {
         }
     }
 
-    /// Everything appended: what plans see.
+    /// Returns the image of all appended records, including uncommitted ones. Plans are based on this image.
     pub const fn latest(&self) -> &MetadataImage {
         &self.latest
     }
 
-    /// Everything committed: what answers see.
+    /// Returns the image of all committed records. Read-only requests are served from this image.
     pub const fn image(&self) -> &Arc<MetadataImage> {
         &self.committed
     }
 
-    /// The planned records were appended to the log as one batch. Gives back the offset at which they end, which
-    /// must be committed before their answer leaves.
+    /// Applies `records`, which were appended to the log as one batch, to the latest image. Returns the batch's
+    /// end offset, which must be committed before the plan's response is sent.
     pub fn appended(&mut self, records: Vec<Record>) -> Offset {
         self.latest = self.latest.replayed(&records);
         for record in &records {
@@ -157,13 +172,16 @@ impl Controller {
         self.latest.offset()
     }
 
-    /// A batch of so many records of the quorum itself was appended.
+    /// Advances the latest image's offset past an appended batch of quorum control records. `records` is their
+    /// count.
     pub(crate) fn passed(&mut self, records: i64) {
         self.latest.pass(records);
         self.pending.push_back(Pending { records: Vec::new(), passed: records, image: self.latest.clone() });
     }
 
-    /// A snapshot takes the place of everything, as the log no longer leads there from here: what it changes.
+    /// Replaces the controller's entire state with a snapshot, when the log no longer connects the current
+    /// state to it. Returns the new image and records that describe its differences from the previous committed
+    /// image.
     pub fn restore(&mut self, image: MetadataImage) -> Committed {
         let records = image.changes_since(&self.committed);
         self.pending.clear();
@@ -174,12 +192,13 @@ impl Controller {
         Committed { image: Arc::clone(&self.committed), records }
     }
 
-    /// The log is committed up to `through`: the new image, if that is any further.
+    /// Commits the pending batches that end at or before `through`. Returns the new image and its records, or
+    /// `None` if no batch was committed.
     pub fn committed(&mut self, through: Offset) -> Option<Committed> {
         let mut records = Vec::new();
         let mut image = None;
         while self.pending.front().is_some_and(|batch| batch.image.offset() <= through) {
-            let batch = self.pending.pop_front().expect("there is a front");
+            let batch = self.pending.pop_front().expect("the loop condition checked the front");
             records.extend(batch.records);
             image = Some(batch.image);
         }
@@ -187,20 +206,20 @@ impl Controller {
         Some(Committed { image: Arc::clone(&self.committed), records })
     }
 
-    /// What is not committed never will be: an append failed, or another controller was elected.
+    /// Discards all uncommitted batches. Called when an append failed or another controller was elected.
     pub fn abandon(&mut self) {
         self.pending.clear();
         self.latest = (*self.committed).clone();
-        // The log may end here for a long time, and a broker must be able to get as far.
+        // The log may not grow for a long time, so a fenced broker must not wait for an offset beyond its end.
         for at in self.fenced_at.values_mut() {
             *at = self.latest.offset().min(*at);
         }
     }
 
-    /// Panics if the state contradicts itself.
+    /// Panics if the controller's state is inconsistent.
     pub fn assert_invariants(&self) {
         self.latest.assert_invariants();
-        assert!(self.committed.offset() <= self.latest.offset(), "what is committed was appended");
+        assert!(self.committed.offset() <= self.latest.offset(), "the committed offset must not exceed the appended offset");
         let mut replayed = (*self.committed).clone();
         for batch in &self.pending {
             replayed = replayed.replayed(&batch.records);
@@ -218,7 +237,7 @@ impl Controller {
     }
 }
 
-/// The items that occur more than once.
+/// Returns the items that occur more than once.
 fn duplicates<'a, T: Ord>(items: impl Iterator<Item = &'a T>) -> crate::sorted::SortedSet<&'a T> {
     let mut seen = crate::sorted::SortedSet::new();
     items.filter(|item| !seen.insert(*item)).collect()

@@ -1,4 +1,4 @@
-//! CreatePartitions (KIP-195).
+//! Plans the changes for CreatePartitions requests (KIP-195).
 
 use super::topics::unknown_topic;
 use super::{ApiError, Controller, Plan, duplicates};
@@ -11,11 +11,11 @@ use highwater_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
 };
 
-/// The most partitions of a topic that one request may ask for.
+/// The maximum partition count to which a CreatePartitions request may grow a topic.
 const PARTITIONS_PER_TOPIC_MAX: i32 = 100_000;
 
 impl Controller {
-    /// Plans more partitions for topics.
+    /// Plans a CreatePartitions request, which adds partitions to existing topics.
     pub fn plan_create_partitions(
         &self,
         request: &CreatePartitionsRequest,
@@ -49,7 +49,8 @@ impl Controller {
         Plan { records, response: CreatePartitionsResponse { throttle_time_ms: 0, results } }
     }
 
-    /// Plans the partitions that a mirror topic has gained at its source. An error is a sentence for the operator.
+    /// Plans to grow a mirror topic to `count` partitions, to match its source. The error is a message for the
+    /// operator.
     pub fn plan_mirror_partitions(&self, name: &str, count: i32) -> Result<Vec<Record>, String> {
         let wanted = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
         self.plan_more_partitions(&wanted).map_err(|refusal| refusal.message)
@@ -94,7 +95,8 @@ impl Controller {
         let factor = topic.partitions.values().next().map_or(1, |first| first.replicas.len());
         let Some(assignments) = &wanted.assignments else {
             let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
-            // Where the topic's first partitions were placed from, so that new ones continue the round.
+            // Use the same seed as at the topic's creation, so that the new partitions continue the
+            // round-robin.
             let placement = Placement::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
             let factor = i16::try_from(factor).unwrap_or(i16::MAX);
             return (have..wanted.count)

@@ -1,7 +1,7 @@
-//! A leader moves its partition's pointer into the object store, by compare-and-set.
+//! Handles a leader's compare-and-set update of its partition's manifest pointer.
 //!
-//! This is the only fence of uploads. What a deposed leader has uploaded is never pointed at, so the store needs neither
-//! conditional writes nor a true listing.
+//! This check is the only fencing of uploads. No pointer ever refers to objects that a deposed leader uploaded,
+//! so the object store needs neither conditional writes nor consistent listings.
 
 use super::{Controller, Plan, PlanContext};
 use crate::guard;
@@ -12,7 +12,8 @@ use crate::sorted::SortedSet;
 use crate::tier::{Pointer, PointerProposal};
 
 impl Controller {
-    /// Plans the pointers that a leader proposes, each by itself. The leader learns from the metadata which were taken.
+    /// Plans the manifest pointer updates that a leader proposes, each independently. The reply does not list
+    /// the accepted updates; the leader sees them in the metadata.
     pub fn plan_pointers(
         &self,
         context: PlanContext<'_>,
@@ -52,7 +53,8 @@ impl Controller {
                 return false;
             }
         }
-        // The sweep takes all objects of an earlier claim for finished.
+        // Garbage collection assumes that no more objects of an earlier ownership generation will be
+        // referenced.
         let new_list = pointer.list.filter(|_| pointer.list != before.list);
         if new_list
             .is_some_and(|id| !guard!(SweepHoldsClaim, id.generation >= self.latest.restored_generation()))

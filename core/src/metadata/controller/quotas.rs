@@ -1,4 +1,4 @@
-//! AlterClientQuotas (KIP-546).
+//! Plans the changes for AlterClientQuotas requests (KIP-546).
 
 use super::{ApiError, Controller, Plan};
 use crate::metadata::records::{QuotaEntity, Record};
@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
 use std::net::IpAddr;
 
 impl Controller {
-    /// Plans changes of client quotas.
+    /// Plans an AlterClientQuotas request. Each entry succeeds or fails independently.
     pub fn plan_alter_client_quotas(
         &self,
         request: &AlterClientQuotasRequest,
@@ -51,7 +51,7 @@ impl Controller {
     ) -> Result<Vec<Record>, ApiError> {
         let mut after = SortedMap::new();
         for op in &entry.ops {
-            // Whatever is not there can be removed, as in Kafka.
+            // As in Kafka, removing a quota that does not exist is not an error.
             let value = if op.remove { None } else { Some(check_value(entity, op)?) };
             if after.insert(op.key.clone(), value).is_some() {
                 return Err(invalid(format!("The request sets {} more than once.", op.key)));
@@ -69,7 +69,7 @@ fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-/// The entity with its parts in the order in which it is kept.
+/// Validates a quota entity and returns it in its stored form, sorted by entity type.
 fn check_entity(parts: &[EntityData]) -> Result<QuotaEntity, ApiError> {
     if parts.is_empty() {
         return Err(invalid("The request does not say whose quota it changes."));
@@ -123,7 +123,7 @@ fn check_value(entity: &QuotaEntity, op: &OpData) -> Result<f64, ApiError> {
     if op.value > max {
         return Err(invalid(format!("The value of {} is too large for {name}.", op.key)));
     }
-    // What a client computed may be a little off; Kafka's tolerance.
+    // Allow for rounding errors in the client, with the same tolerance as Kafka.
     if op.value.fract() > 1e-6 {
         return Err(invalid(format!("The value of {} must be a whole number.", op.key)));
     }

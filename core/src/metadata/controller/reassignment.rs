@@ -1,7 +1,7 @@
-//! AlterPartitionReassignments and ListPartitionReassignments (KIP-455).
+//! Handles AlterPartitionReassignments and ListPartitionReassignments (KIP-455).
 //!
-//! During a reassignment a partition has its old and its new replicas. It ends when the new ones are in the ISR, which
-//! every change of the partition checks ([`super::election`]).
+//! During a reassignment, a partition has both its old and its new replicas. The reassignment completes when
+//! the new replicas are in the ISR; every change of the partition checks for that ([`super::election`]).
 
 use super::changes::BrokersAfter;
 use super::topics::unknown_topic;
@@ -19,7 +19,8 @@ use highwater_protocol::messages::{
 };
 
 impl Controller {
-    /// Plans reassignments that are begun, changed and cancelled, each partition by itself.
+    /// Plans an AlterPartitionReassignments request, which starts, changes or cancels reassignments. Each
+    /// partition succeeds or fails independently.
     pub fn plan_alter_reassignments(
         &self,
         context: PlanContext<'_>,
@@ -95,7 +96,8 @@ impl Controller {
         Ok(after.map(|state| Record::PartitionChange { partition: at(topic.id, index.0), state }))
     }
 
-    /// Replicas, those added and those removed, on the way to `target`.
+    /// Validates `target`, and returns the partition's full, adding and removing replica lists for a
+    /// reassignment to it.
     fn target(
         &self,
         before: &PartitionState,
@@ -132,17 +134,19 @@ impl Controller {
         let mut replicas: Vec<_> = target.iter().copied().map(BrokerId).collect();
         let adding = replicas.iter().copied().filter(|id| !stable.contains(id)).collect();
         let gone = |id: &BrokerId| !replicas.contains(id);
-        // Who was added by a reassignment that this one replaces, and is wanted no more, goes at once.
+        // Replicas that a superseded reassignment added and that are not in `target` are dropped immediately.
         let removing: Vec<_> = stable.iter().copied().filter(gone).collect();
         replicas.extend(&removing);
         Ok((replicas, adding, removing))
     }
 }
 
-/// All replicas, those of them that are added, those that are removed.
+/// A partition's replica lists during a reassignment: all replicas, the replicas being added, and the replicas
+/// being removed.
 type ReplicaLists = (Vec<BrokerId>, Vec<BrokerId>, Vec<BrokerId>);
 
-/// The replicas from before the reassignment that is under way.
+/// Returns the replica lists that cancel the ongoing reassignment and restore the original replicas. Fails if
+/// there is no reassignment, or if no original replica is in the ISR or ELR.
 fn cancelled(before: &PartitionState) -> Result<ReplicaLists, ApiError> {
     if !before.is_reassigned() {
         return Err(ApiError::new(
@@ -160,7 +164,8 @@ fn cancelled(before: &PartitionState) -> Result<ReplicaLists, ApiError> {
     Ok((before.replicas.iter().copied().filter(stays).collect(), Vec::new(), Vec::new()))
 }
 
-/// Answers ListPartitionReassignments: those under way, of the partitions asked for or of all.
+/// Builds the response to ListPartitionReassignments: the ongoing reassignments of the requested partitions, or
+/// of all partitions.
 pub fn answer_reassignments(
     image: &MetadataImage,
     request: &ListPartitionReassignmentsRequest,

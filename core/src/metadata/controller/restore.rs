@@ -1,9 +1,11 @@
-//! Restore: topics from a backup, and with a whole cluster its settings, quotas, users and ACLs.
+//! Plans the restore of topics from a backup. A full-cluster restore also includes settings, quotas, users and
+//! ACLs.
 //!
-//! All of it is one batch. A cluster that had taken half of a backup would write backups without the other half, and the sweep would
-//! then delete that half from the store.
+//! A restore is a single batch. A cluster that had applied half of a backup would write new backups without the
+//! other half, and garbage collection would then delete that half from the object store.
 //!
-//! Whatever the new cluster has set itself stays: a backup adds, and replaces only the internal topics that early clients caused.
+//! Everything that is already configured in the new cluster stays. A restore only adds metadata, except that it
+//! replaces the internal topics that early clients caused the cluster to create.
 
 use super::restore_terms::{Compared, Retained, retained};
 use super::{ApiError, Controller, Plan, PlanContext, configs, drained, resource_type};
@@ -30,19 +32,22 @@ use highwater_protocol::messages::{
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// The most notes of one answer.
+/// The maximum number of notes for the operator in one restore response. Further notes are only counted.
 const NOTES_MAX: usize = 100;
 
-/// What a batch needs for a record besides its value, at most.
+/// An upper bound on the bytes that a record occupies in a batch in addition to its value.
 const RECORD_OVERHEAD_BYTES: usize = 16;
 
-/// Pointer versions, leader epochs and producer ids need room to grow.
+/// The highest manifest pointer version that a restore accepts, which leaves headroom for later increments.
 const VERSION_MAX: u64 = u64::MAX / 2;
+/// The highest leader epoch that a restore accepts, which leaves headroom for later elections.
 const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
+/// The highest next producer id that a restore accepts, which leaves headroom for later allocations.
 const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
 
 impl Controller {
-    /// What `highwater restore` needs to know of this cluster, as far as the metadata have it.
+    /// Returns the summary of this cluster that `highwater restore` needs. The caller adds the parts that are
+    /// not in the metadata, such as the ownership marker.
     pub fn survey(&self, context: PlanContext<'_>) -> Survey {
         let image = &self.latest;
         let layers = self.layers(context);
@@ -68,7 +73,8 @@ impl Controller {
         }
     }
 
-    /// Plans a restore: all of it, or nothing. One that is done already is no error, so a request can be sent again.
+    /// Plans a restore atomically: either all of it or nothing. Repeating a completed restore succeeds without
+    /// records, so the request can be retried.
     pub fn plan_restore(&self, context: PlanContext<'_>, restoration: &Restoration) -> Plan<RestoreResponse> {
         let is_done = match restoration.generation {
             Some(generation) => self.latest.restored_generation() >= generation,
@@ -94,7 +100,8 @@ impl Controller {
         }
     }
 
-    /// Whether the cluster has this topic from a restore. One that was never deleted has the same id, but lower epochs.
+    /// Whether the `requested` topic has already been restored. An original topic that was never deleted has
+    /// the same id, but lower leader epochs.
     fn has_restored(&self, wanted: &RestoredTopic) -> bool {
         let Some(topic) = self.latest.topic(&wanted.name).filter(|topic| topic.id == wanted.id) else {
             return false;
@@ -104,9 +111,10 @@ impl Controller {
     }
 }
 
-/// A restore while it is planned.
+/// Accumulates the records and operator notes of one restore while it is validated.
 struct Draft<'a> {
-    /// A copy that has replayed `records`, so that each step is checked against the steps before it.
+    /// A copy of the controller that has replayed `records`, so that each step is validated against the
+    /// preceding steps.
     controller: Controller,
     context: PlanContext<'a>,
     records: Vec<Record>,
@@ -174,7 +182,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Refuses a cluster that has data, and removes the internal topics that the backup has, too.
+    /// Prepares for a full-cluster restore: rejects it if the cluster has user topics, or schemas that would
+    /// conflict, and removes the internal topics that the backup replaces.
     fn make_room(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
         let image = self.controller.latest.clone();
         let in_the_way =
@@ -189,7 +198,8 @@ impl Draft<'_> {
         }
         let replaced = SortedSet::from_iter(restoration.topics.iter().map(|topic| topic.name.as_str()));
         for topic in image.topics().filter(|topic| replaced.contains(&*topic.name)) {
-            // The registry creates its topic for the first schema. The other internal topics only say things about users' topics.
+            // The registry creates its topic for the first schema, so the topic holds user data. The other
+            // internal topics only hold state about user topics.
             if topic.id == SCHEMAS_TOPIC_ID {
                 let message = format!(
                     "Somebody has registered schemas in this cluster ({SCHEMAS_TOPIC}), and the backup gives their ids \
@@ -202,7 +212,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Adds the settings of all brokers, of groups and of clients' metrics, with the checks of IncrementalAlterConfigs.
+    /// Adds the backup's broker defaults, group settings and client metrics subscriptions, validated as in
+    /// IncrementalAlterConfigs. Values that the cluster already has are not overwritten.
     fn add_settings(&mut self, records: &[Record]) -> Result<(), ApiError> {
         let mut wanted: SortedMap<&ConfigResource, Vec<_>> = SortedMap::new();
         for record in records {
@@ -222,7 +233,7 @@ impl Draft<'_> {
                 }
             }
         }
-        // The map has the brokers' defaults first, and they limit the settings of groups.
+        // The map yields the broker defaults before the group settings that they limit.
         for (resource, configs) in wanted {
             let (resource_type, resource_name) = match resource {
                 ConfigResource::Group(id) => (resource_type::GROUP, id.clone()),
@@ -239,7 +250,7 @@ impl Draft<'_> {
                 continue;
             };
             let message = format!("The settings of {} cannot be restored: {why}", whose(resource));
-            // Without its old defaults, the cluster might delete records that the old one kept.
+            // Without the old defaults, the cluster might delete records that the old cluster retained.
             if *resource == ConfigResource::BrokerDefault {
                 return Err(ApiError::new(ErrorCode::InvalidConfig, message));
             }
@@ -270,7 +281,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Adds the users that the cluster does not have. One that it has keeps its password, and does not get the old one beside it.
+    /// Adds the backup's SCRAM users that the cluster lacks. An existing user retains its current password, and
+    /// gets none of the backup's credentials.
     fn add_users(&mut self, records: &[Record]) -> Result<(), ApiError> {
         let own = self.controller.latest.security().clone();
         let mut kept = SortedSet::new();
@@ -309,7 +321,7 @@ impl Draft<'_> {
             _ => None,
         });
         let plan = self.controller.plan_create_acls(CreateAclsRequest { creations: creations.collect() });
-        // A rule that is left out might be one that denies.
+        // Fail the restore, because a skipped ACL might be a DENY rule.
         if let Some(why) = plan.response.results.into_iter().find_map(|result| result.error_message) {
             return Err(invalid(format!("An ACL cannot be restored: {why}")));
         }
@@ -317,7 +329,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The topics, with settings under which this cluster keeps the records that the old one did.
+    /// Returns `topics` with the settings added that make this cluster retain the same records as the old
+    /// cluster. Fails if a default of this cluster would delete restored records and the old default is
+    /// unknown.
     fn keep_records(
         &mut self,
         topics: &[RestoredTopic],
@@ -334,7 +348,7 @@ impl Draft<'_> {
             for setting in compared.keep_old_defaults(topic, &mut settings) {
                 added.entry(setting).or_default().push(&topic.name);
             }
-            // Settings that are wrong are refused when the topic is added.
+            // Invalid settings are rejected later, when the topic is added.
             if validate_topic(&layers, &settings).is_ok() {
                 match retained(topic, &settings, &TopicConfig::resolve(&layers, &settings), terms) {
                     Retained::All => {}
@@ -380,7 +394,8 @@ impl Draft<'_> {
                 fewer_replicas.push(topic.name.as_str());
                 let in_sync =
                     settings.get(MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse::<i32>().ok());
-                // A small cluster creates its internal topics with the same setting, which counts once they have more replicas.
+                // Leave internal topics unchanged: a small cluster creates them with the same setting, which
+                // takes effect once they have more replicas.
                 let is_too_high = in_sync.is_some_and(|in_sync| in_sync > i32::from(factor));
                 if is_too_high && !topic_name::is_internal(&topic.name) {
                     settings.insert(MIN_INSYNC_REPLICAS.to_owned(), factor.to_string());
@@ -440,7 +455,7 @@ impl Draft<'_> {
             let kind_fits = match pointer.kind {
                 PointerKind::Tiered => !is_compacted,
                 PointerKind::Restoring => true,
-                // The empty log on the disk would win over the store.
+                // The empty local log would take precedence over the data in the store.
                 PointerKind::Saved => false,
             };
             if !is_in_order || !kind_fits {
@@ -488,7 +503,7 @@ fn whose(resource: &ConfigResource) -> String {
     }
 }
 
-/// A name, cut so that a message with it fits into a response.
+/// Truncates a name so that a message that contains it fits into a response.
 fn shown(name: &str) -> &str {
     &name[..name.floor_char_boundary(topic_name::TOPIC_NAME_BYTES_MAX)]
 }

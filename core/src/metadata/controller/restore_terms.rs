@@ -1,5 +1,6 @@
-//! A restore compares the old cluster with the new one: a backup has the settings that were made while the cluster ran, and
-//! the nodes' files may differ.
+//! Compares the settings of the backed-up cluster with those of the new cluster during a restore. A backup
+//! restores the dynamic settings, but the nodes' configuration files may differ, and weaker defaults could lose
+//! data.
 
 use super::{ApiError, Controller, PlanContext};
 use crate::config::agreed::AGREED;
@@ -11,7 +12,8 @@ use crate::security::SecurityRecord;
 use crate::tier::Pointer;
 use highwater_protocol::ErrorCode;
 
-/// The defaults that decide which records stay, each by its names for brokers and for topics.
+/// The settings that decide which records are retained, as pairs of the broker-level name and the topic-level
+/// name.
 const KEEP_RECORDS: [(&str, &str); 5] = [
     ("log.retention.ms", "retention.ms"),
     ("log.retention.bytes", "retention.bytes"),
@@ -20,17 +22,20 @@ const KEEP_RECORDS: [(&str, &str); 5] = [
     ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
 ];
 
-/// With a lower value, restored groups lose their offsets. No topic can set it.
+/// The name of the broker setting for the retention of committed offsets. A lower value in the new cluster
+/// makes restored groups lose their offsets, and no topic setting can override it.
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 
-/// A setting whose value in the old cluster was safer, or decided otherwise which records stay.
+/// A broker setting whose value in the backed-up cluster was safer than in the new cluster, or selected a
+/// different cleanup policy.
 struct Weaker {
     name: &'static str,
     old: String,
     new: String,
 }
 
-/// What the comparison has found.
+/// The result of comparing the backed-up cluster's broker defaults with the new cluster's: the weaker settings,
+/// and notes for the operator.
 #[derive(Default)]
 pub(super) struct Compared {
     weaker: Vec<Weaker>,
@@ -38,7 +43,11 @@ pub(super) struct Compared {
 }
 
 impl Controller {
-    /// Compares the settings of all brokers, once those of the backup are added.
+    /// Compares this cluster's broker defaults with those of the backed-up cluster. Call it after adding the
+    /// backup's dynamic settings.
+    ///
+    /// A full-cluster restore fails if ACLs would not be enforced or committed offsets would expire sooner,
+    /// unless the operator allows that.
     pub(super) fn compare_with_old(
         &self,
         context: PlanContext<'_>,
@@ -79,6 +88,7 @@ impl Controller {
         Ok(compared)
     }
 
+    /// Returns a warning if the backup contains ACLs and some broker has no authorizer.
     fn unenforced_acls(&self, restoration: &Restoration) -> Option<String> {
         let is_acl = |record: &Record| matches!(record, Record::Security(SecurityRecord::Acl(..)));
         let open = self.latest.brokers_announcing(CHECKS_ACLS, false);
@@ -89,19 +99,22 @@ impl Controller {
     }
 }
 
-/// What the settings of a restored topic do to its records.
+/// The effect of a restored topic's retention settings on its restored records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retained {
-    /// They stay for now.
+    /// No restored record expires immediately.
     All,
-    /// Some expire at once, as they would have in the old cluster.
+    /// Some restored records expire immediately, as they would have in the old cluster.
     AsBefore,
-    /// Some expire at once by a default of this cluster, and nobody knows the old one.
+    /// Some restored records expire immediately because of a default of this cluster, and the old cluster's
+    /// default is unknown.
     Unknown,
 }
 
 impl Compared {
-    /// Gives a topic the old defaults as settings of its own. Returns those that it has added.
+    /// Adds the old cluster's retention defaults to a topic's `settings`, where the new defaults are weaker and
+    /// the topic has no override. Returns the added settings as `name=value`. Internal topics are left
+    /// unchanged.
     pub(super) fn keep_old_defaults(&self, topic: &RestoredTopic, settings: &mut ConfigMap) -> Vec<String> {
         let mut added = Vec::new();
         for Weaker { name, old, .. } in self.weaker.iter().filter(|_| !topic_name::is_internal(&topic.name)) {
@@ -115,7 +128,8 @@ impl Compared {
     }
 }
 
-/// Judges a topic that gets these `settings`, which with the defaults amount to `config`.
+/// Determines whether retention would immediately delete restored records of `topic`. `settings` are the
+/// topic's overrides, and `config` is the result of resolving them with this cluster's defaults.
 pub(super) fn retained(
     topic: &RestoredTopic,
     settings: &ConfigMap,

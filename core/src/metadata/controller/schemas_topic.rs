@@ -1,4 +1,5 @@
-//! What nobody may do to the schema registry's topic. A user's older topic of the same name has another id, and is not concerned.
+//! Checks that protect the schema registry's topic from deletion, added partitions and unsafe settings. They do
+//! not apply to an older user topic with the same name, which has a different id.
 
 use super::ApiError;
 use crate::config::ConfigMap;
@@ -7,7 +8,8 @@ use crate::ids::TopicId;
 use crate::metadata::MetadataImage;
 use highwater_protocol::ErrorCode;
 
-/// Keeps the name for the registry, from the level on that has one.
+/// Rejects a client's attempt to create a topic with the schema registry's topic name, once the metadata level
+/// supports the registry.
 pub(super) fn check_name_is_free(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
     if name != SCHEMAS_TOPIC || !image.takes_schemas() || image.topic(name).is_some() {
         return Ok(());

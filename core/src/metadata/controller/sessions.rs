@@ -1,9 +1,10 @@
-//! Sessions of brokers: what the active controller has heard of each broker, and how long it may stay silent.
+//! Broker sessions: the active controller's record of each broker's last heartbeat, from which it decides when
+//! to fence the broker.
 //!
-//! Nothing of this is logged, and a new controller starts all sessions anew. A session ends when nothing was heard for
-//! `broker.session.timeout.ms`. It ends much sooner if the broker's machine resets connections and refuses new ones,
-//! which means that the process is gone. A controller that stood still itself cannot know who was silent, and gives
-//! every broker a little more time.
+//! Sessions are not persisted, so a new controller restarts all of them. A session expires after
+//! `broker.session.timeout.ms` without a heartbeat. It expires much sooner if the broker's host resets
+//! connections and refuses new ones, which shows that the process has exited. A controller that was itself
+//! stalled cannot know which brokers missed their heartbeats, and grants every broker a short extension.
 
 use crate::ids::{BrokerEpoch, BrokerId, Offset};
 use crate::metadata::image::MetadataImage;
@@ -12,14 +13,16 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 use std::time::Duration;
 
-/// How long silence is borne.
+/// The timeouts of broker sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {
-    /// `broker.session.timeout.ms`
+    /// The time without a heartbeat after which a broker's session expires (`broker.session.timeout.ms`).
     pub silence_max: Duration,
-    /// The same, once connects to the broker's peer address are refused.
+    /// The shorter session timeout that applies once a broker's peer address has reset a connection and refuses
+    /// new ones.
     pub refused_silence_max: Duration,
-    /// `broker.heartbeat.interval.ms`: how late a deadline may be noticed by a controller that is awake.
+    /// The interval between a broker's heartbeats (`broker.heartbeat.interval.ms`). A controller that notices a
+    /// deadline more than two intervals late assumes that it was stalled itself.
     pub heartbeat_interval: Duration,
 }
 
@@ -33,53 +36,62 @@ impl Default for SessionLimits {
     }
 }
 
-/// A session that has ended.
+/// A broker session that has timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expired {
     pub id: BrokerId,
-    /// For how long nothing was heard.
+    /// The time since the broker's last heartbeat.
     pub silence: Duration,
-    /// Whether connects were refused meanwhile.
+    /// Whether the broker's peer address was refusing connections, so that the shorter timeout applied.
     pub is_refused: bool,
 }
 
+/// The active controller's liveness state for one broker incarnation.
 #[derive(Clone, Copy, Debug)]
 struct Session {
     epoch: BrokerEpoch,
     heard: Instant,
-    /// The end of the metadata that the broker has applied.
+    /// The offset up to which the broker has applied the metadata log.
     applied: Offset,
-    /// The end of the metadata behind its `Stopping`, which the others must have applied before it may go.
+    /// During a controlled shutdown, the metadata offset after the broker's `Stopping` record. The other
+    /// brokers must apply the log up to it before the broker may exit.
     stops_behind: Option<Offset>,
 }
 
-/// The sessions of an active controller; none on any other node.
+/// Tracks the sessions of all brokers on the active controller. On other nodes it has no sessions, and tracks
+/// only connection failures.
 #[derive(Debug, Default)]
 pub struct Sessions {
     limits: SessionLimits,
     is_active: bool,
     brokers: SortedMap<BrokerId, Session>,
-    /// Whose connections were reset, and since when new ones are refused. Known to every node.
+    /// The brokers that refuse new connections after a reset, each with the time of the reset. Every node
+    /// tracks this, in case it becomes the active controller.
     refused: SortedMap<BrokerId, Instant>,
+    /// The time of the first reset of a connection to each broker since it was last reachable.
     reset: SortedMap<BrokerId, Instant>,
-    /// The registration of each broker to which these two refer.
+    /// For each broker, the epoch of the registration that `refused_since` and `reset_at` refer to.
     epochs: SortedMap<BrokerId, BrokerEpoch>,
 }
 
 impl Sessions {
-    /// No sessions yet.
+    /// Creates an inactive tracker without sessions.
     pub fn new(limits: SessionLimits) -> Self {
         Self { limits, ..Self::default() }
     }
 
-    /// Other limits from now on.
+    /// Replaces the session timeouts. The new values also apply to existing sessions.
     pub fn configure(&mut self, limits: SessionLimits) {
         self.limits = limits;
     }
 
-    /// This node has become the active controller: every broker that is not fenced has been heard of just now, but
-    /// for those whose machines refuse connections already, and for the controller before, if it was its silence that
-    /// made this one: it has no more time left than a dead process has. If it lives, it hears of its successor at once.
+    /// Starts a session for every broker that is not fenced, when this node becomes the active controller.
+    ///
+    /// Each session gets the full timeout, with two exceptions:
+    ///
+    /// - A broker that already refuses connections gets the short timeout, counted from the reset.
+    /// - `timed_out_controller`, the previous controller whose timeout caused this election, gets only the
+    ///   short timeout. If it is alive, it learns of its successor immediately.
     pub fn begin(&mut self, now: Instant, image: &MetadataImage, silent: Option<BrokerId>) {
         self.note_registrations(image);
         self.is_active = true;
@@ -88,7 +100,8 @@ impl Sessions {
             if registration.state == BrokerState::Fenced {
                 continue;
             }
-            // At most so long ago that the session ends now: it was not this controller's to end before.
+            // Backdate the session no further than to expire now, because this controller could not have
+            // expired it earlier.
             let earliest = now - self.limits.refused_silence_max;
             let heard = match self.refused.get(&id) {
                 Some(since) => now.min(*since).max(earliest),
@@ -108,7 +121,7 @@ impl Sessions {
         }
     }
 
-    /// This node is the active controller no more.
+    /// Drops all sessions, when this node stops being the active controller.
     pub fn end(&mut self) {
         self.is_active = false;
         self.brokers.clear();
@@ -119,7 +132,8 @@ impl Sessions {
         self.is_active
     }
 
-    /// A broker was heard in this life, and has applied the metadata up to there.
+    /// Records a heartbeat from a broker that has applied the metadata log up to `applied`. A heartbeat with an
+    /// outdated `epoch` does not extend the session.
     pub fn heard(&mut self, now: Instant, id: BrokerId, epoch: BrokerEpoch, applied: Offset) {
         self.refused.remove(&id);
         self.reset.remove(&id);
@@ -136,14 +150,16 @@ impl Sessions {
         }
     }
 
-    /// A broker stops: it may, once all others have applied the metadata up to there.
+    /// Records that a broker has started a controlled shutdown. It may exit once all other active brokers have
+    /// applied the metadata log up to `offset`.
     pub(crate) fn stops_behind(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.stops_behind.get_or_insert(offset);
         }
     }
 
-    /// Whether a broker that wants to stop may: all other active brokers know who leads instead.
+    /// Whether a broker in controlled shutdown may exit, because all other active brokers have applied the
+    /// metadata that names the new leaders.
     pub(crate) fn may_stop(&self, id: BrokerId, image: &MetadataImage) -> bool {
         let Some(behind) = self.brokers.get(&id).and_then(|session| session.stops_behind) else {
             return false;
@@ -155,8 +171,9 @@ impl Sessions {
                 .all(|(other, _)| self.brokers.get(&other).is_some_and(|session| session.applied >= behind))
     }
 
-    /// Forgets that a broker's process was gone if a later one has registered: that one may hold a lease of another controller,
-    /// although this node has never reached it. To be called before news of a link.
+    /// Clears the connection failures of each broker that has a newer registration in `image`. The new process
+    /// may hold a lease from another controller, although this node has never connected to it. Call this before
+    /// reporting a link event.
     pub fn note_registrations(&mut self, image: &MetadataImage) {
         for (id, registration) in image.brokers() {
             if self.epochs.get(&id) < Some(&registration.epoch) {
@@ -166,32 +183,32 @@ impl Sessions {
         }
     }
 
-    /// A connection to a broker's peer address stands.
+    /// Records that a connection to a broker's peer address is established, which clears earlier failures.
     pub fn link_up(&mut self, id: BrokerId) {
         self.refused.remove(&id);
         self.reset.remove(&id);
     }
 
-    /// A connection to a broker's peer address was reset.
+    /// Records that a connection to a broker's peer address was reset.
     pub fn link_reset(&mut self, now: Instant, id: BrokerId) {
         self.reset.entry(id).or_insert(now);
     }
 
-    /// A connect to a broker's peer address was refused. Together with a reset this says that the process is gone;
-    /// alone it may be one that has not begun to listen.
+    /// Records that a connection attempt to a broker's peer address was refused. After a reset, this shows that
+    /// the process has exited. Without a reset it is ignored, because the process may not be listening yet.
     pub fn link_refused(&mut self, id: BrokerId) {
         if let Some(since) = self.reset.get(&id) {
             self.refused.entry(id).or_insert(*since);
         }
     }
 
-    /// Whether something was heard lately of the process that is registered under this id.
+    /// Whether broker `id` has a session that has not timed out.
     pub(crate) fn is_alive(&self, now: Instant, id: BrokerId) -> bool {
         self.brokers.get(&id).is_some_and(|session| now < self.deadline(id, session))
     }
 
-    /// Takes the sessions that have ended. None if the controller itself has slept past the deadlines: whoever lives
-    /// is heard within moments.
+    /// Removes and returns the expired sessions. If the controller itself was stalled well past the earliest
+    /// deadline, it returns none and gives live brokers a moment to send a heartbeat.
     pub(crate) fn expired(&mut self, now: Instant) -> Vec<Expired> {
         let due: Vec<BrokerId> = self
             .brokers
@@ -215,7 +232,7 @@ impl Sessions {
         expired
     }
 
-    /// When the next session ends if nothing more is heard.
+    /// Returns the time at which the next session expires unless a heartbeat arrives first.
     pub fn next_timeout(&self) -> Option<Instant> {
         self.brokers.iter().map(|(id, session)| self.deadline(*id, session)).min()
     }
@@ -273,13 +290,13 @@ mod tests {
     #[test]
     fn silence_ends_a_session_and_heartbeats_carry_it_on() {
         let (mut sessions, _) = active(&[1, 2]);
-        assert_eq!(sessions.next_timeout(), Some(at(2800)), "all start afresh");
+        assert_eq!(sessions.next_timeout(), Some(at(2800)), "all sessions start with the full timeout");
         beat(&mut sessions, 2000, 1);
         assert_eq!(expired(&mut sessions, 2799), []);
         assert_eq!(expired(&mut sessions, 2800), [2]);
         assert!(sessions.is_alive(at(2800), BrokerId(1)) && !sessions.is_alive(at(2800), BrokerId(2)));
         assert_eq!(sessions.next_timeout(), Some(at(3800)));
-        assert_eq!(expired(&mut sessions, 2900), [], "a session ends once");
+        assert_eq!(expired(&mut sessions, 2900), [], "a session expires only once");
     }
 
     #[test]
@@ -296,16 +313,16 @@ mod tests {
         let (mut sessions, _) = active(&[1, 2]);
         beat(&mut sessions, 2000, 1);
         sessions.link_refused(BrokerId(1));
-        assert_eq!(sessions.next_timeout(), Some(at(2800)), "a refusal alone says nothing");
+        assert_eq!(sessions.next_timeout(), Some(at(2800)), "a refused connection without a reset is ignored");
         sessions.link_reset(at(2100), BrokerId(1));
         sessions.link_refused(BrokerId(1));
         assert_eq!(sessions.next_timeout(), Some(at(2600)));
         beat(&mut sessions, 2500, 1);
-        assert_eq!(sessions.next_timeout(), Some(at(2800)), "whoever speaks lives");
+        assert_eq!(sessions.next_timeout(), Some(at(2800)), "a heartbeat restores the full timeout");
         sessions.link_reset(at(2510), BrokerId(1));
         sessions.link_refused(BrokerId(1));
         sessions.link_up(BrokerId(1));
-        assert_eq!(expired(&mut sessions, 2800), [2], "and whoever accepts connections does, too");
+        assert_eq!(expired(&mut sessions, 2800), [2], "an accepted connection restores the full timeout");
     }
 
     #[test]
@@ -340,7 +357,7 @@ mod tests {
         sessions.begin(at(5000), &image, Some(BrokerId(2)));
         assert_eq!(sessions.next_timeout(), Some(at(5600)));
         beat(&mut sessions, 5500, 2);
-        assert_eq!(sessions.next_timeout(), Some(at(6800)), "it was only slow");
+        assert_eq!(sessions.next_timeout(), Some(at(6800)), "the previous controller was only slow");
         sessions.begin(at(6000), &image, Some(BrokerId(2)));
         assert_eq!(expired(&mut sessions, 6600), [2]);
     }
@@ -350,7 +367,7 @@ mod tests {
         let (mut sessions, _) = active(&[1, 2]);
         assert_eq!(expired(&mut sessions, 60_000), []);
         beat(&mut sessions, 60_100, 1);
-        let next = sessions.next_timeout().expect("2 is still silent");
+        let next = sessions.next_timeout().expect("broker 2 has sent no heartbeat");
         assert!(next > at(60_000) && next < at(62_000), "{next:?}");
         assert_eq!(sessions.expired(next).len(), 1);
     }
@@ -367,11 +384,11 @@ mod tests {
     fn a_broker_may_stop_when_the_others_know_its_successors() {
         let (mut sessions, _) = active(&[1, 2, 3]);
         let image = image(&[(1, BrokerState::Stopping), (2, BrokerState::Active), (3, BrokerState::Fenced)]);
-        assert!(!sessions.may_stop(BrokerId(1), &image), "it has not asked");
+        assert!(!sessions.may_stop(BrokerId(1), &image), "the broker has not requested a shutdown");
         sessions.stops_behind(BrokerId(1), Offset(3));
         assert!(!sessions.may_stop(BrokerId(1), &image));
         sessions.heard(at(2000), BrokerId(2), BrokerEpoch(1), Offset(2));
-        assert!(!sessions.may_stop(BrokerId(1), &image), "2 is behind");
+        assert!(!sessions.may_stop(BrokerId(1), &image), "broker 2 lags");
         sessions.heard(at(2000), BrokerId(2), BrokerEpoch(1), Offset(3));
         assert!(sessions.may_stop(BrokerId(1), &image), "fenced brokers do not count");
     }

@@ -1,10 +1,12 @@
-//! The random number by which an object store tells this cluster from an earlier one with the same id.
+//! Plans the store mark: the random number that distinguishes this cluster, in an object store, from an earlier
+//! cluster with the same id.
 
 use super::{Controller, Plan};
 use crate::metadata::records::Record;
 
 impl Controller {
-    /// Plans the cluster's mark, unless it has one or its level is too low.
+    /// Plans to record `random` as the cluster's store mark. Plans nothing if the cluster already has a mark,
+    /// or if its metadata level does not support tiering.
     pub fn plan_store_mark(&self, random: u64) -> Plan<()> {
         let is_wanted = self.latest.takes_pointers() && self.latest.store_mark().is_none();
         let records = if is_wanted { vec![Record::StoreMark { mark: random }] } else { Vec::new() };

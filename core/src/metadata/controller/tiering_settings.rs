@@ -1,4 +1,5 @@
-//! Checks of the settings of tiering that need the metadata. `config::validate_topic_tiering` has the others.
+//! Validates tiered storage settings against the metadata. `config::validate_topic_tiering` does the checks
+//! that need no metadata.
 
 use super::{ApiError, Controller};
 use crate::config::{
@@ -18,7 +19,7 @@ fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidConfig, message)
 }
 
-/// Whether releases before tiering refuse this setting of a topic or a broker.
+/// Whether releases that predate tiered storage would reject this topic or broker setting.
 fn is_new(name: &str, value: &str) -> bool {
     let name = BROKER.definition(name).map_or(name, |definition| definition.name);
     match name {
@@ -52,7 +53,8 @@ impl Controller {
         if topic.is_internal() {
             check_internal(&topic.name, after)?;
         }
-        // A leader of an earlier release could not compare a copy whose last batch has left its disk.
+        // A leader of an earlier release could not compare the mirrored log with its source once the last batch
+        // is no longer on local disk.
         let is_mirror = self.latest.mirrors().role_of(id).is_some();
         if is_mirror && is_enabled(after) && !self.latest.takes_mirror_options() {
             return Err(invalid(format!(
@@ -75,7 +77,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Checks a change of the brokers' settings. `settings` are the resource's own after it.
+    /// Validates a change of broker settings with respect to tiered storage. `settings` are the resource's own
+    /// dynamic settings after the change.
     pub(super) fn check_tiering_of_brokers(
         &self,
         resource: &ConfigResource,
@@ -114,7 +117,8 @@ impl Controller {
         }
     }
 
-    /// An older node would refuse every later change of a resource that has one of the new settings.
+    /// Rejects tiering settings while the metadata level does not support tiering. An older node would reject
+    /// every later change to a resource that has such a setting.
     fn check_tiering_level(&self, settings: &ConfigMap) -> Result<(), ApiError> {
         if self.latest.takes_pointers() {
             return Ok(());
@@ -129,7 +133,8 @@ impl Controller {
         )))
     }
 
-    /// Whether replicas of the topic may lack records because the store has them.
+    /// Whether any partition of `topic` is tiered, so that some of its records may exist only in the object
+    /// store.
     fn is_in_store(&self, topic: &Topic) -> bool {
         self.pointers_of(topic).any(Pointer::is_tiered)
     }
@@ -156,6 +161,7 @@ fn is_enabled(settings: &ConfigMap) -> bool {
     settings.get(ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true))
 }
 
+/// Rejects settings that enable tiered storage for the internal topic `name`.
 pub(super) fn check_internal(name: &str, settings: &ConfigMap) -> Result<(), ApiError> {
     if is_enabled(settings) {
         return Err(invalid(format!(

@@ -1,4 +1,4 @@
-//! Creates, renews and ends delegation tokens (KIP-48).
+//! Plans the creation, renewal and expiry of delegation tokens (KIP-48).
 
 use super::{Controller, Plan};
 use crate::metadata::records::Record;
@@ -6,34 +6,39 @@ use crate::security::{DelegationToken, Secret, SecurityRecord, TokenSettings};
 use crate::time::Timestamp;
 use highwater_protocol::ErrorCode;
 
-/// Any user may ask for tokens, so their number and their size have limits.
+/// The maximum number of unexpired delegation tokens. The limit is needed because any user may create tokens.
 const TOKENS_MAX: usize = 10_000;
+/// The maximum combined length of a delegation token's owner and renewer names, in bytes.
 const PRINCIPALS_BYTES_MAX: usize = 4 << 10;
 
-/// Who asks about a token, and when.
+/// The context of a delegation token request: the token settings, the caller and the current time.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenContext<'a> {
-    /// The controller's settings.
+    /// The controller's delegation token settings.
     pub settings: &'a TokenSettings,
-    /// The principal of the request.
+    /// The principal that sent the request.
     pub requester: &'a str,
-    /// The time.
+    /// The current wall-clock time.
     pub now: Timestamp,
 }
 
 impl TokenContext<'_> {
-    /// The end of a time that a client has asked for. One that is not positive stands for the longest.
+    /// Returns the time `ms` milliseconds from now, capped at `ms_max` milliseconds. A zero or negative `ms`
+    /// selects the maximum.
     fn after(self, ms: i64, ms_max: i64) -> Timestamp {
         Timestamp(self.now.0.saturating_add(if ms > 0 { ms.min(ms_max) } else { ms_max }))
     }
 }
 
-/// A change of when a token expires, with the milliseconds of the request.
+/// A requested change of a delegation token's expiry time. Each variant holds the request's period in
+/// milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub enum TokenChange {
-    /// RenewDelegationToken
+    /// A RenewDelegationToken request: the token expires this many milliseconds from now, capped at the
+    /// configured renewal period. A zero or negative value selects that period.
     Renew(i64),
-    /// ExpireDelegationToken; below zero the token goes at once.
+    /// An ExpireDelegationToken request: the token expires this many milliseconds from now. A negative value
+    /// removes the token immediately.
     Expire(i64),
 }
 
@@ -46,7 +51,7 @@ const fn refused<T>(code: ErrorCode) -> Plan<Result<T, ErrorCode>> {
 }
 
 impl Controller {
-    /// Plans a new token, and the removal of those that have expired.
+    /// Plans a new delegation token, and the removal of all expired tokens.
     pub fn plan_create_token(
         &self,
         context: TokenContext<'_>,
@@ -84,7 +89,7 @@ impl Controller {
         Plan { records, response: Ok(token) }
     }
 
-    /// Plans another end for the token with this HMAC, and answers with it.
+    /// Plans a new expiry time for the delegation token with this HMAC, and replies with that time.
     pub fn plan_change_token(
         &self,
         context: TokenContext<'_>,

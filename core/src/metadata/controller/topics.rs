@@ -1,4 +1,4 @@
-//! CreateTopics and DeleteTopics.
+//! Plans the changes for CreateTopics and DeleteTopics requests, and the creation of internal topics.
 
 use super::{ApiError, Controller, Plan, PlanContext, duplicates, schemas_topic, tiering_settings};
 use crate::config::{
@@ -15,12 +15,13 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
-/// The most partitions that one request may make: a mistyped number must not fill memory and disk.
+/// The maximum number of partitions that one CreateTopics request may create, so that a mistyped number cannot
+/// exhaust memory and disk.
 const PARTITIONS_PER_REQUEST_MAX: usize = 100_000;
 
 impl Controller {
-    /// Plans new topics. `topic_ids` has a fresh random id for each topic of the request; places are drawn from
-    /// them, too.
+    /// Plans a CreateTopics request. `topic_ids` must contain a fresh random id for each requested topic; the
+    /// ids also seed the replica placement.
     pub fn plan_create_topics(
         &self,
         context: PlanContext<'_>,
@@ -56,8 +57,8 @@ impl Controller {
         Plan { records, response: CreateTopicsResponse { throttle_time_ms: 0, topics: results } }
     }
 
-    /// Plans one of the topics that the cluster makes for itself (`__consumer_offsets`), with as many replicas as
-    /// asked for or as there are brokers. No records if it exists.
+    /// Plans the creation of an internal topic such as `__consumer_offsets`. The replication factor is capped
+    /// at the number of brokers. Produces no records if the topic exists.
     pub fn plan_internal_topic(
         &self,
         context: PlanContext<'_>,
@@ -67,7 +68,7 @@ impl Controller {
         configs: &[(&str, &str)],
         id: TopicId,
     ) -> Plan<Result<(), ErrorCode>> {
-        // Brokers that are away for a moment count: the topic lives longer than their absence.
+        // Temporarily offline brokers count, because the topic outlasts their downtime.
         let drained = super::drained(&self.latest);
         let brokers = self.latest.brokers().filter(|(id, _)| !drained.contains(id)).count();
         let topic = CreatableTopic {
@@ -92,13 +93,13 @@ impl Controller {
         Plan { records: planned.records, response }
     }
 
-    /// Plans the end of topics.
+    /// Plans a DeleteTopics request.
     pub fn plan_delete_topics(
         &self,
         context: PlanContext<'_>,
         request: &DeleteTopicsRequest,
     ) -> Plan<DeleteTopicsResponse> {
-        // Versions below 6 name topics in a list of their own.
+        // Versions below 6 list the topic names in a separate field.
         let by_name = request
             .topic_names
             .iter()
@@ -128,7 +129,7 @@ impl Controller {
                         ..DeletableTopicResult::default()
                     });
                 }
-                // What is named twice is answered once.
+                // A topic that the request lists more than once gets a single error.
                 Err(refusal) if mentions.is_repeated(topic) && !refused.insert(mention(topic)) => {
                     drop(refusal);
                 }
@@ -143,7 +144,8 @@ impl Controller {
         Plan { records, response: DeleteTopicsResponse { throttle_time_ms: 0, responses } }
     }
 
-    /// Which topic to delete. `None` where another item of the request answers for it.
+    /// Resolves one item of a DeleteTopics request to the id and name of the topic to delete. Returns `None` if
+    /// the request also lists that topic by name, because that item reports the error.
     fn plan_delete_topic(
         &self,
         wanted: &DeleteTopicState,
@@ -312,16 +314,17 @@ impl Controller {
         (0..count).map(|index| self.place_partition(&placement, index, factor)).collect()
     }
 
-    /// How many replicas a partition gets for which nobody asked for a number.
+    /// Returns the replication factor for a topic that is created without one: `default.replication.factor` if
+    /// it is set, and otherwise a value based on the number of brokers.
     fn usual_factor(&self, context: PlanContext<'_>, config: &BrokerConfig) -> i16 {
-        let definition = BROKER.definition(USUAL_FACTOR).expect("it is a setting of brokers");
+        let definition = BROKER.definition(USUAL_FACTOR).expect("the name is a broker setting");
         match self.layers(context).broker(definition).source {
             ConfigSource::Default => usual_factor(&self.latest),
             _ => config.default_replication_factor,
         }
     }
 
-    /// The state of a new partition on the brokers that `placement` chooses.
+    /// Returns the state of a new partition on the brokers that `placement` chooses.
     pub(super) fn place_partition(
         &self,
         placement: &Placement,
@@ -368,7 +371,8 @@ impl Controller {
             .collect()
     }
 
-    /// The state of a new partition on exactly these brokers.
+    /// Validates a manual replica assignment, and returns the state of a new partition on exactly those
+    /// `brokers`.
     pub(super) fn assigned_partition(
         &self,
         index: i32,
@@ -405,7 +409,8 @@ impl Controller {
         Ok(PartitionState::new(replicas, isr))
     }
 
-    /// The ISR of a new partition: who of these is active, and has a disk that is well unless none has.
+    /// Returns the ISR of a new partition: the `replicas` on active brokers. Brokers with a disk fault are
+    /// excluded, unless every active replica has one.
     fn active_of(&self, replicas: &[BrokerId]) -> Vec<BrokerId> {
         let is_active =
             |id: &BrokerId| self.latest.broker(*id).is_some_and(|registration| registration.is_active());
@@ -418,7 +423,7 @@ impl Controller {
     }
 }
 
-/// All settings of a new topic, as its creator is told of them.
+/// Returns all effective settings of a new topic, for the CreateTopics response.
 fn described(layers: &Layers<'_>, configs: &ConfigMap) -> Vec<CreatableTopicConfigs> {
     let config = |definition: &'static Definition| {
         let value = layers.topic(configs, definition);
@@ -450,35 +455,41 @@ fn new_topic_result(
     }
 }
 
-/// What the topics of one request come to so far. The controller does nothing else meanwhile, not even speak to its voters: what
-/// many topics have in common is found out once.
+/// The accumulated records and totals of one CreateTopics request.
+///
+/// It also caches the results that many topics share, because planning blocks the controller, including its
+/// messages to the other voters.
 #[derive(Default)]
 struct Planned {
     records: Vec<Record>,
     collisions: SortedSet<String>,
     partitions: usize,
-    /// The cluster's own numbers of partitions and replicas.
+    /// The cluster's default partition count and replication factor, cached on first use.
     usual: Option<(i32, i16)>,
-    /// The settings that the last topic asked for, and all those that it has.
+    /// A cache for the most recently validated topic: its requested settings, and all its effective settings
+    /// for the response.
     settings: Option<(ConfigMap, Vec<CreatableTopicConfigs>)>,
 }
 
 impl Planned {
-    /// All settings of the topic that was checked last.
+    /// Returns the cached effective settings of the most recently validated topic. Panics unless `configs` are
+    /// that topic's requested settings.
     fn described(&self, configs: &ConfigMap) -> Vec<CreatableTopicConfigs> {
-        let (known, described) = self.settings.as_ref().expect("its settings were checked");
-        assert_eq!(known, configs, "they are those of this topic");
+        let (known, described) = self.settings.as_ref().expect("the topic's settings were validated");
+        assert_eq!(known, configs, "the cached settings belong to this topic");
         described.clone()
     }
 }
 
-/// What a DeleteTopics request names, and what it names more than once: that is deleted by none of the mentions.
+/// The topic names and ids that a DeleteTopics request lists, collected to detect duplicates. A topic that the
+/// request lists more than once is not deleted.
 struct Mentions<'a> {
     names: SortedSet<&'a str>,
     ids: SortedSet<Uuid>,
     repeated: SortedSet<Mention<'a>>,
 }
 
+/// The name and id by which one item of a DeleteTopics request identifies its topic.
 type Mention<'a> = (Option<&'a str>, Uuid);
 
 fn mention(topic: &DeleteTopicState) -> Mention<'_> {
