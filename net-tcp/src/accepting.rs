@@ -1,19 +1,22 @@
-//! Connections that cannot be accepted: a pause, and a line in the log now and then, not one for each attempt.
+//! Support for accept loops when connections cannot be accepted: a backoff, a rate limit for warnings, and the
+//! text of the warning.
 
 use std::fmt;
 use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a listener rests after a failed accept: the usual cause, too many open files, does not go by faster.
+/// How long a listener waits after a failed accept. The usual cause, too many open files, does not clear any
+/// faster.
 pub const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// How long nothing more is said of a trouble that goes on, or comes back.
+/// The minimum interval between two log messages about a persistent or recurring failure to accept connections.
 const QUIET: Duration = Duration::from_secs(30);
 
-/// The errors of a process, and of a machine, that has as many files open as it may.
+/// The OS error codes EMFILE and ENFILE: the process or the system has reached its limit of open files.
 const OUT_OF_FILES: [i32; 2] = [24, 23];
 
-/// What a listener remembers of connections that it could not accept.
+/// Rate-limits a listener's warnings about connections that it could not accept, and counts the suppressed
+/// warnings.
 #[derive(Debug, Default)]
 pub struct AcceptTrouble {
     said: Option<Instant>,
@@ -21,7 +24,8 @@ pub struct AcceptTrouble {
 }
 
 impl AcceptTrouble {
-    /// Notes a connection that is not accepted, if there is one; whether to tell, and how often it was not told since.
+    /// Records a failure to accept a connection. Returns `None` if the warning should be suppressed. Otherwise
+    /// returns the number of warnings suppressed since the last one was logged.
     pub fn arises(&mut self, now: Instant) -> Option<u64> {
         if self.said.is_some_and(|said| now.saturating_duration_since(said) < QUIET) {
             self.unsaid += 1;
@@ -32,7 +36,7 @@ impl AcceptTrouble {
     }
 }
 
-/// A failed accept, in words that say what to do.
+/// Formats an accept error for the log, with advice for the operator if the limit of open files is reached.
 #[derive(Debug)]
 pub struct AcceptFailure<'a>(pub &'a io::Error);
 

@@ -1,9 +1,9 @@
-//! Who may connect and when: `max.connections`, `max.connections.per.ip` and `max.connection.creation.rate`, for all
-//! listeners together and for single ones, with Kafka's behaviour (KIP-402, KIP-612).
+//! Admission control for client connections. Enforces `max.connections`, `max.connections.per.ip` and
+//! `max.connection.creation.rate`, server-wide and per listener, with Kafka's behaviour (KIP-402, KIP-612).
 //!
-//! At a limit of connections, or of new ones per second, nothing is accepted, and clients wait in the listen
-//! backlog. At an address's own limit the new connection is dropped. Unlike in Kafka, connections that have not authenticated
-//! cannot hold the limit of all listeners against newcomers: see [`Admission::is_crowded`].
+//! At the connection limit or the rate limit, the server stops accepting and clients wait in the listen
+//! backlog. At the per-IP limit, the new connection is dropped. Unlike in Kafka, unauthenticated connections
+//! cannot exhaust the server-wide limit and lock out new clients: see [`AdmissionControl::should_evict`].
 
 use crate::limits::Limits;
 use crate::lobby::{Lobby, Seat};
@@ -17,12 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Counts the connections of one server.
+/// Counts a server's connections and decides when a new connection may be accepted.
 #[derive(Debug)]
 pub(crate) struct Admission {
     census: Mutex<Census>,
     left: Notify,
-    /// The connections that have yet to complete TLS or SASL. The census bounds their number.
+    /// The connections that have not completed TLS or SASL yet. The set has no limit of its own, because the
+    /// connection limits already bound it.
     unauthenticated: Arc<Lobby>,
 }
 
@@ -33,27 +34,32 @@ impl Default for Admission {
     }
 }
 
-/// Unauthenticated connections give way to new ones once they are one in this many.
+/// On a full server, new connections evict unauthenticated ones once those exceed the total number of
+/// connections divided by this value.
 const CROWD_SHARE: usize = 4;
 
+/// A server's open connections, counted in total, per IP address and per listener, and its connection rate
+/// limiters.
 #[derive(Debug, Default)]
 struct Census {
     total: usize,
     per_ip: BTreeMap<IpAddr, usize>,
     per_listener: BTreeMap<Arc<str>, usize>,
-    /// Of all listeners together, and of those that have a rate of their own.
+    /// Limits the connection creation rate of all listeners together.
     pace: Pace,
+    /// The rate limiters of the listeners that have their own limits, by listener name.
     listener_paces: BTreeMap<Arc<str>, Pace>,
 }
 
-/// How fast connections come, measured only while that is limited.
+/// Measures the rate of new connections and computes the delay that enforces its limit. Measures only while a
+/// limit is set.
 #[derive(Debug, Default)]
 struct Pace {
     rate: Option<Rate>,
 }
 
 impl Pace {
-    /// Counts a connection; how long nothing more may be accepted.
+    /// Records a new connection, and returns how long accepting must pause to respect `per_second_max`.
     fn record(&mut self, now: Instant, per_second_max: usize, window: QuotaWindow) -> Duration {
         if per_second_max == crate::limits::UNLIMITED {
             self.rate = None;
@@ -61,14 +67,15 @@ impl Pace {
         }
         let rate = self.rate.get_or_insert_with(|| Rate::new(window));
         rate.record(now, 1.0);
-        // Kafka's bound: a burst delays by a window at the most, and is then paced by the next connection.
+        // As in Kafka, a burst causes a delay of at most one window. The next connection is then throttled
+        // again.
         let longest = Duration::from_secs(u64::try_from(window.seconds).unwrap_or(1));
         let per_second_max = u32::try_from(per_second_max).unwrap_or(u32::MAX);
         rate.throttle(now, f64::from(per_second_max)).min(longest)
     }
 }
 
-/// One connection's place. Dropping it makes room.
+/// Counts one open connection against the connection limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Permit {
     admission: Arc<Admission>,
@@ -77,9 +84,10 @@ pub(crate) struct Permit {
 }
 
 impl Admission {
-    /// Waits until another connection may be accepted on a listener.
+    /// Waits until `listener` may accept another connection, because it has capacity or an unauthenticated
+    /// connection can be evicted.
     pub(crate) async fn room(&self, listener: &str, limits: impl Fn() -> Arc<Limits>) {
-        // `limits` takes a lock of its own, so it is not called while the census is locked.
+        // `limits` acquires its own lock, so it must not be called while the counts are locked.
         self.wait_until(|| {
             let limits = limits();
             self.has_room(listener, &limits) || self.is_crowded(listener, &limits)
@@ -87,8 +95,11 @@ impl Admission {
         .await;
     }
 
-    /// Whether all listeners together are full, and a good part of their connections has not authenticated. A smaller part is left
-    /// alone: where real clients are too many, each newcomer would otherwise end the handshake of the one before it.
+    /// Whether `listener` may accept a connection by evicting an unauthenticated one: the server is full, the
+    /// listener is not, and a large share of the connections is unauthenticated.
+    ///
+    /// A small share is never evicted. Otherwise, with too many legitimate clients, each new connection would
+    /// abort the handshake of the previous one.
     fn is_crowded(&self, listener: &str, limits: &Limits) -> bool {
         let Some(unauthenticated) = self.unauthenticated.occupancy() else { return false };
         let census = self.census();
@@ -97,7 +108,8 @@ impl Admission {
             && census.of(listener) < limits.of_listener(listener).connections_max
     }
 
-    /// A connection was accepted. If there is no room for it, an unauthenticated one is told to close.
+    /// Evicts an unauthenticated connection if the server is at its connection limit. Called after a connection
+    /// was accepted.
     pub(crate) fn make_room(&self, limits: &Limits) {
         let is_full = self.census().total >= limits.connections_max;
         if is_full {
@@ -105,24 +117,26 @@ impl Admission {
         }
     }
 
-    /// Counts a connection as unauthenticated until the result is dropped.
+    /// Registers a connection as unauthenticated, and therefore evictable, until the returned permit is
+    /// dropped.
     pub(crate) fn seat(&self, ip: IpAddr) -> Seat {
-        let seat = self.unauthenticated.try_admit(ip).expect("this lobby has no limit of its own");
+        let seat = self.unauthenticated.try_admit(ip).expect("the set of unauthenticated connections is unbounded");
         self.reconsider();
         seat
     }
 
-    /// Whether another connection may be accepted on a listener now.
+    /// Whether both the server and `listener` are below their connection limits.
     pub(crate) fn has_room(&self, listener: &str, limits: &Limits) -> bool {
         self.census().has_room(listener, limits)
     }
 
-    /// Waits until no connection is left.
+    /// Waits until all connections have closed.
     pub(crate) async fn empty(&self) {
         self.wait_until(|| self.census().total == 0).await;
     }
 
-    /// Counts a connection that comes; it is to be let in after this time.
+    /// Records a new connection in the server-wide and per-listener rate limiters. Returns how long to delay
+    /// its admission.
     pub(crate) fn pace(&self, now: Instant, listener: &Arc<str>, limits: &Limits) -> Duration {
         let mut census = self.census();
         let window = limits.connection_rate_window;
@@ -132,7 +146,8 @@ impl Admission {
         all.max(pace.record(now, own.connections_per_second_max, window))
     }
 
-    /// A place for a connection from `ip`, unless that address has as many as it may.
+    /// Counts a new connection from `ip` and returns its permit. Returns `None` if that address has reached its
+    /// connection limit.
     pub(crate) fn admit(
         self: &Arc<Self>,
         ip: IpAddr,
@@ -158,7 +173,8 @@ impl Admission {
         loop {
             let left = self.left.notified();
             tokio::pin!(left);
-            // Registered before the look, so that a connection that leaves in between is noticed.
+            // Register before checking the condition, so that a connection that closes in between is not
+            // missed.
             left.as_mut().enable();
             if holds() {
                 return;
@@ -167,7 +183,8 @@ impl Admission {
         }
     }
 
-    /// Looks again, as when a limit was changed.
+    /// Wakes the tasks that wait on the connection counts so that they check again, for example after a limit
+    /// changed.
     pub(crate) fn reconsider(&self) {
         self.left.notify_waiters();
     }
@@ -221,7 +238,8 @@ mod tests {
         "PLAINTEXT".into()
     }
 
-    /// Two listeners that took these two locks in opposite orders stopped the whole broker.
+    /// Regression test: two listeners once locked the limits and the connection counts in opposite orders,
+    /// which deadlocked the broker.
     #[test]
     fn the_limits_are_not_read_while_the_census_is_locked() {
         let admission = Admission::default();
@@ -249,11 +267,11 @@ mod tests {
         let _others = [(); 3].map(|()| admit("10.0.0.8").unwrap());
         assert!(admit("10.0.0.8").is_none());
         drop(first);
-        assert!(admit("10.0.0.1").is_some(), "who leaves makes room");
-        assert!(!admission.census().per_ip.contains_key(&ip("10.0.0.9")), "refusals leave nothing behind");
+        assert!(admit("10.0.0.1").is_some(), "closing a connection frees capacity");
+        assert!(!admission.census().per_ip.contains_key(&ip("10.0.0.9")), "a rejection leaves no entry");
     }
 
-    /// Whether it need not wait.
+    /// Polls `future` once and returns whether it completed.
     fn is_ready(future: impl Future) -> bool {
         pin!(future).poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }
@@ -265,10 +283,10 @@ mod tests {
         let admission = Arc::new(Admission::default());
         let permit = admission.admit(ip("10.0.0.1"), &"OUT".into(), &limits).unwrap();
         let has_room = |name| is_ready(admission.room(name, || limits.clone()));
-        assert!(!has_room("OUT"), "it is full");
-        assert!(has_room("IN"), "another is not");
+        assert!(!has_room("OUT"), "the limited listener is full");
+        assert!(has_room("IN"), "other listeners have capacity");
         drop(permit);
-        assert!(has_room("OUT"), "who leaves makes room");
+        assert!(has_room("OUT"), "closing a connection frees capacity");
     }
 
     #[test]
@@ -284,11 +302,11 @@ mod tests {
         for _ in 0..10 {
             assert_eq!(admission.pace(at(0), &out, &limits), Duration::ZERO, "a burst of ten windows' worth");
         }
-        assert_eq!(admission.pace(at(0), &out, &limits), Duration::from_secs(1), "a window, and no longer");
+        assert_eq!(admission.pace(at(0), &out, &limits), Duration::from_secs(1), "the delay is at most one window");
         for _ in 0..9 {
             assert_eq!(admission.pace(at(0), &listener(), &limits), Duration::ZERO, "another listener");
         }
-        assert!(admission.pace(at(0), &listener(), &limits) > Duration::ZERO, "all have a limit together");
+        assert!(admission.pace(at(0), &listener(), &limits) > Duration::ZERO, "the server-wide limit applies");
         limits.connections_per_second_max = crate::limits::UNLIMITED;
         assert_eq!(admission.pace(at(0), &listener(), &limits), Duration::ZERO, "the limit was lifted");
     }

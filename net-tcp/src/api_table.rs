@@ -1,37 +1,39 @@
-//! Which APIs in which versions a server serves, and what it says of them.
+//! The Kafka APIs and versions that a server supports, and how it advertises them in ApiVersions responses.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::API_TABLE;
 use highwater_protocol::messages::{MirrorRequest, RestoreRequest, SchemaRegistryRequest};
 
-/// One API with the versions that are served and advertised.
+/// The supported and advertised versions of one Kafka API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiRange {
-    /// The API's key.
+    /// The numeric key of the Kafka API.
     pub api_key: i16,
-    /// The lowest version served.
+    /// The lowest version of the API that the server supports.
     pub version_min: i16,
-    /// The highest version served, and advertised.
+    /// The highest version of the API that the server supports and advertises.
     pub version_max: i16,
-    /// The lowest version advertised. Below `version_min` for Produce alone: old librdkafka looks there for
-    /// its compression codecs (KAFKA-18659).
+    /// The lowest version advertised in ApiVersions. It is below `version_min` only for Produce, because old
+    /// librdkafka versions use that value to detect compression support (KAFKA-18659).
     pub advertised_min: i16,
-    /// The first version with the flexible header (KIP-482); above `version_max` if none has.
+    /// The first version that uses the flexible request header (KIP-482). Greater than `version_max` if no
+    /// version does.
     pub flexible_min: i16,
 }
 
-/// The APIs a server offers, at most one range per key.
+/// The Kafka APIs that a server supports, with at most one version range per API key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiTable {
     ranges: Vec<ApiRange>,
 }
 
-/// ApiVersions, the one API whose unknown versions are answered (KIP-511).
+/// The API key of ApiVersions, the only API for which an unsupported version receives a response instead of
+/// closing the connection (KIP-511).
 pub(crate) const API_VERSIONS: i16 = 18;
 const UNSUPPORTED_VERSION: i16 = 35;
 
 impl ApiTable {
-    /// A table of these ranges.
+    /// Creates a table from the version ranges of the supported APIs.
     ///
     /// # Panics
     /// If a key occurs twice.
@@ -42,7 +44,7 @@ impl ApiTable {
         Self { ranges }
     }
 
-    /// What the protocol crate declares as served.
+    /// Returns the table of all APIs that the protocol crate declares as advertised.
     pub fn served() -> Self {
         Self::new(API_TABLE.iter().filter_map(|api| {
             Some(ApiRange {
@@ -55,25 +57,25 @@ impl ApiTable {
         }))
     }
 
-    /// All ranges in the order of their keys, for the answer to ApiVersions.
+    /// Returns all version ranges, sorted by API key, for the ApiVersions response.
     pub fn ranges(&self) -> &[ApiRange] {
         &self.ranges
     }
 
-    /// The range of `api_key`, if it is offered.
+    /// Returns the version range of `api_key`, or `None` if the API is not supported.
     pub fn range(&self, api_key: i16) -> Option<&ApiRange> {
         self.ranges.binary_search_by_key(&api_key, |range| range.api_key).ok().map(|at| &self.ranges[at])
     }
 
-    /// The range that serves this request, if any does.
+    /// Returns the version range of `api_key` if it includes `api_version`.
     pub(crate) fn serving(&self, api_key: i16, api_version: i16) -> Option<&ApiRange> {
         self.range(api_key).filter(|range| (range.version_min..=range.version_max).contains(&api_version))
     }
 
-    /// The answer to an ApiVersions request in a version not served: version 0 with the full list, so that
-    /// the client can choose again (KIP-511).
+    /// Encodes the response to an ApiVersions request with an unsupported version. It is a version 0 response
+    /// that lists the supported Kafka APIs, so that the client can retry with another version (KIP-511).
     pub(crate) fn unsupported_version_answer(&self, correlation_id: i32) -> Bytes {
-        // Only our own clients are told of our own requests.
+        // Highwater's own APIs are advertised only to Highwater's own clients.
         let own = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
         let listed = Vec::from_iter(self.ranges.iter().filter(|range| !own.contains(&range.api_key)));
         let mut answer = BytesMut::with_capacity(10 + 6 * listed.len());

@@ -1,61 +1,63 @@
-//! Why a connection ended.
+//! The reasons for which a client connection closes, as they appear in logs and metrics.
 
 use highwater_protocol::ApiKey;
 use std::borrow::Cow;
 use std::fmt;
 use std::io;
 
-/// The cause of a connection's end, as logged and counted.
+/// The reason why a client connection closed. Used for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The peer closed its side.
+    /// The client closed its side of the connection.
     PeerClosed,
-    /// The socket failed.
+    /// A socket operation failed with this kind of error.
     Io(io::ErrorKind),
-    /// A length prefix below zero or above `socket.request.max.bytes`.
+    /// A request's length prefix was negative or exceeded `socket.request.max.bytes`.
     FrameLength(i32),
-    /// The first bytes are those of another protocol.
+    /// The client sent TLS or HTTP instead of Kafka's protocol.
     OtherProtocol(OtherProtocol),
-    /// A frame whose header does not parse.
+    /// A request header could not be parsed.
     Header,
-    /// A request of an API that is not offered, or in a version that is not.
+    /// The client sent a request with an unsupported API key or version.
     UnsupportedApi {
-        /// The API key asked for.
+        /// The API key of the unsupported request.
         api_key: i16,
-        /// The version asked for.
+        /// The API version of the unsupported request.
         api_version: i16,
     },
-    /// Nothing was asked for too long.
+    /// The connection was idle for longer than `connections.max.idle.ms`.
     Idle,
-    /// A frame was begun and not finished in time.
+    /// The client started to send a request frame and did not finish it in time.
     FrameStalled,
-    /// The peer did not read its answers.
+    /// The client stopped reading its responses for too long.
     WriteStalled,
-    /// The service refused to go on, with its reason (a malformed body, a failed produce without acks).
+    /// The service closed the connection for the given reason, such as a malformed request body or a failed
+    /// produce with `acks=0`.
     Service(Cow<'static, str>),
-    /// A part of an answer could not be read from its file.
+    /// A file-backed part of a response could not be read.
     FilePart(io::ErrorKind),
-    /// An answer of 2 GiB or more, which no frame can carry.
+    /// A response was 2 GiB or larger, which exceeds the maximum frame length.
     ReplyTooLarge,
-    /// The server shuts down.
+    /// The server is shutting down.
     Shutdown,
     /// The connection's task panicked.
     Panic,
 }
 
-/// What a client speaks that has come to the wrong listener. Its first bytes, taken as a length, are longer than any request.
+/// A non-Kafka protocol used by a client that connected to the wrong listener. Read as a length prefix, the
+/// first bytes of such a protocol exceed any request size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtherProtocol {
-    /// TLS, by its ClientHello.
+    /// TLS, detected by its ClientHello record.
     Tls,
-    /// HTTP, by its method.
+    /// HTTP, detected by its request method.
     Http,
 }
 
 impl OtherProtocol {
-    /// What bytes begin with, if it is one of these.
+    /// Detects TLS or HTTP from the first bytes of a connection. Returns `None` for anything else.
     pub(crate) fn of(bytes: &[u8]) -> Option<Self> {
-        // Each method that has more letters is told by its first four.
+        // Longer method names are matched by their first four letters.
         const METHODS: [&[u8; 4]; 9] =
             [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"CONN", b"OPTI", b"PATC", b"PRI "];
         match bytes {
@@ -79,10 +81,10 @@ impl fmt::Display for OtherProtocol {
 }
 
 impl CloseReason {
-    /// How many kinds of reason there are.
+    /// The number of `CloseReason` variants, and so the length of a table of counters indexed by `kind`.
     pub const KINDS: usize = 14;
 
-    /// The reason's place in a table of counters.
+    /// Returns this variant's index in a table of per-reason counters.
     pub const fn kind(&self) -> usize {
         match self {
             Self::PeerClosed => 0,
@@ -102,7 +104,7 @@ impl CloseReason {
         }
     }
 
-    /// The name of a kind, as a metric's label.
+    /// Returns the metric label for the close reason with the index `kind`.
     pub const fn kind_name(kind: usize) -> &'static str {
         const NAMES: [&str; CloseReason::KINDS] = [
             "peer_closed",
@@ -123,7 +125,8 @@ impl CloseReason {
         NAMES[kind]
     }
 
-    /// Whether an operator should hear of it: the peer broke the rules, or we did.
+    /// Whether the close should be logged as a warning, because it indicates misbehaviour by the client or a
+    /// failure of the server.
     pub(crate) const fn is_noteworthy(&self) -> bool {
         !matches!(self, Self::PeerClosed | Self::Io(_) | Self::Idle | Self::Shutdown)
     }

@@ -1,12 +1,13 @@
-//! One connection's task: reads frames, hands them to the service in batches, writes answers in order.
+//! The task of one client connection. It reads frames, passes them to the service in batches, and writes the
+//! responses in request order.
 //!
-//! It is one hand-written future over one stream, not two halves and channels: a batch that the service answers
-//! at once is read, handled and written without a wake-up in between. Each turn, in this order: take finished
-//! answers, write, close if it is time, hand over buffered requests, read, look at the clock; and park when
-//! nothing moved.
+//! The task is a single hand-written future over one stream, without split halves or channels. A batch that the
+//! service completes immediately is therefore read, handled and written without a wake-up in between. Each loop
+//! iteration collects completed replies, writes, closes if due, dispatches buffered requests, reads and checks
+//! deadlines, in that order. The task parks when an iteration makes no progress.
 //!
-//! Bounded memory: nothing is read while too many requests or too many answer bytes wait, and buffers of a
-//! connection that falls silent are given back.
+//! Memory is bounded: reading pauses while too many requests or response bytes are pending, and an idle
+//! connection releases its buffers.
 
 use crate::close::CloseReason;
 use crate::counters::Counters;
@@ -33,29 +34,31 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// How long answers already finished, or about to be, may take to leave before a connection that broke the rules
-/// is closed.
+/// How long a closing connection may take to send its completed or nearly completed responses, for example
+/// after a protocol violation.
 const LINGER: Duration = Duration::from_secs(1);
-/// What a connection receives, and what it sends, before others have their turn. A client that sends as fast as it is served
-/// would keep a worker for as long as the runtime allows, which is some tens of milliseconds.
+/// The number of bytes that a connection may receive in one poll before it yields to other tasks; the limit for
+/// sending is a multiple of it. Without a limit, a client that sends as fast as it is served would occupy a
+/// worker for as long as the runtime allows, which is tens of milliseconds.
 pub(crate) const TURN_BYTES_MAX: usize = 256 << 10;
-/// How often a socket is asked in one turn that its task stays awake for.
+/// The maximum number of non-blocking reads in one round of busy-polling for a client's next request.
 const AWAKE_READS_MAX: u32 = 16;
-/// A connection silent for this long gives its buffers back.
+/// How long a connection must be idle before it releases its buffers.
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
 
-/// The time between a last answer and the close. kafka-python drops an answer that it reads together with the close.
+/// The delay between sending a connection's final response and closing it. kafka-python discards a response
+/// that it reads together with the close.
 const LAST_ANSWER_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a client may take to log in.
+/// The time within which a client must authenticate after it connects.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Why a connection ends whose place a newer one has taken.
+/// The close reason for an unauthenticated connection that was evicted to admit a newer one.
 pub(crate) const EVICTED: CloseReason = CloseReason::Service(Cow::Borrowed(
     "the client had not authenticated when a newer connection needed its place",
 ));
 
-/// What every connection of a server shares.
+/// The service, counters and resource pools that all connections of a server share.
 pub(crate) struct Shared<S> {
     pub(crate) service: Arc<S>,
     pub(crate) counters: Counters,
@@ -63,19 +66,19 @@ pub(crate) struct Shared<S> {
     pub(crate) lockstep_places: Arc<Places>,
     pub(crate) courtesy: Arc<Courtesy>,
     pub(crate) request_memory: Arc<RequestMemory>,
-    /// The zero of the clock that requests are stamped with.
+    /// The origin of the server's clock, which timestamps requests.
     pub(crate) started: Instant,
 }
 
 impl<S> Shared<S> {
-    /// A moment on the server's clock.
+    /// Converts a tokio instant to the server's clock, which counts from `started`.
     pub(crate) fn instant(&self, at: Instant) -> highwater_core::time::Instant {
         let nanos = at.saturating_duration_since(self.started).as_nanos();
         highwater_core::time::Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
 
-/// What the clock can bring.
+/// The kinds of deadline that a connection waits for. `handle_deadline` defines the action for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alarm {
     Close,
@@ -88,16 +91,22 @@ enum Alarm {
     Login,
 }
 
-/// A connection that takes no more requests.
+/// The state of a connection that accepts no more requests and closes once its responses are sent, or at a
+/// deadline.
 struct Closing {
-    /// Whether it stays until the deadline even if all is sent.
+    /// Whether the connection stays open until the deadline even after all responses are sent.
     lingers: bool,
     reason: CloseReason,
     deadline: Instant,
-    /// Whether requests that the service still has are waited for.
+    /// Whether the close waits for the replies to requests that the service is still processing.
     awaits_replies: bool,
 }
 
+/// The server's state for one client connection, driven by `run`.
+///
+/// A connection starts open. It is muted while `muted_until` is set, and then neither reads nor dispatches
+/// requests. It is closing once `closing` is set, and ends when its responses are sent or the deadline passes.
+/// I/O errors, timeouts and eviction end it immediately.
 pub(crate) struct Connection<T, S: Service> {
     stream: T,
     shared: Arc<Shared<S>>,
@@ -106,18 +115,19 @@ pub(crate) struct Connection<T, S: Service> {
     queue: ReplyQueue,
     headers: HeaderParser,
     frames: FrameReader,
-    /// Requests parsed and not yet taken by the service.
+    /// Parsed requests that the service has not consumed yet.
     pending: VecDeque<Request>,
     order: Order,
     output: Output,
-    /// Reused between turns.
+    /// A scratch buffer for the replies collected from the queue, reused to avoid allocations.
     finished: Vec<Reply>,
     lockstep: Lockstep,
-    /// Bytes received since this task was last polled.
+    /// The number of bytes received during the current poll of this task.
     turn_bytes: usize,
-    /// Held while this task is polled because an answer woke it.
+    /// Present during a poll that was triggered by a reply. Dropping it at the end of the poll resumes the
+    /// connections that yielded to this one.
     turn: Option<WokenConnection>,
-    /// Held until the client has authenticated.
+    /// Registers the connection as unauthenticated and evictable. `None` once the client has authenticated.
     seat: Option<Seat>,
     closing: Option<Closing>,
     muted_until: Option<Instant>,
@@ -163,7 +173,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
         }
     }
 
-    /// Serves until the connection ends, and says why it did.
+    /// Serves the connection until it closes. Returns its context and the reason for the close.
     pub(crate) async fn run(mut self) -> (ConnCtx<S::State>, CloseReason) {
         let reason = poll_fn(|cx| {
             let polled = self.poll(cx);
@@ -198,7 +208,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
                 }
                 continue;
             }
-            // Only now: what was read is handled while it is in the processor's cache.
+            // Yield only after dispatching, so that received data is handled while it is still in the CPU
+            // cache.
             if self.turn_bytes >= TURN_BYTES_MAX {
                 step_back(cx);
                 return Poll::Pending;
@@ -222,13 +233,15 @@ impl<T: Stream, S: Service> Connection<T, S> {
         }
     }
 
-    /// Whether what was just handed over woke other connections, whose answers leave before those to it. Only for one small
-    /// request: a pipeline has more to do than to wait for a turn.
+    /// Whether this task should yield because the request just dispatched woke other connections, whose
+    /// responses should go out first. If so, arranges a wake-up. Applies only to a single small request,
+    /// because a pipelining client has more work to do.
     fn lets_others_first(&self, before: Moment, cx: &Context<'_>) -> bool {
         self.lockstep.is_asked() && self.shared.courtesy.waits(before, cx.waker())
     }
 
-    /// Whether the client's next request may come so soon that sleeping until then costs more.
+    /// Whether to busy-poll the socket, because the client's next request is likely to arrive sooner than
+    /// parking and waking would take.
     fn stays_awake(&mut self, now: Instant) -> bool {
         let is_between_requests = self.output.is_empty()
             && !self.frames.is_partial()
@@ -238,8 +251,9 @@ impl<T: Stream, S: Service> Connection<T, S> {
         is_between_requests && self.lockstep.stays_awake(now)
     }
 
-    /// Looks for the next request a few times; true if some of it is there. Asking the socket is quicker than a turn of
-    /// the runtime, and finds what another worker, asleep at the sockets' events, would have to be woken for.
+    /// Tries a few non-blocking reads for the next request, and returns whether any bytes arrived. Reading
+    /// directly is faster than a pass through the runtime, which would have to wake another worker that is
+    /// blocked on socket events.
     fn read_awake(&mut self) -> bool {
         let mut buf = [0; SMALL_BYTES];
         for _ in 0..AWAKE_READS_MAX {
@@ -250,7 +264,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
                     return true;
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => std::hint::spin_loop(),
-                // For the next read to tell, which does not come too late.
+                // The next regular read reports the EOF or error soon enough.
                 Ok(0) | Err(_) => return false,
             }
         }
@@ -264,7 +278,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
         self.shared.counters.bytes_in.fetch_add(n as u64, Relaxed);
     }
 
-    /// Takes what others left in the queue and writes what the peer takes.
+    /// Collects completed replies and signals from the reply queue, and writes as much as the socket accepts.
+    /// An error closes the connection.
     fn answer(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), CloseReason> {
         let (signal, turn) = self.queue.take(&mut self.finished);
         self.turn = self.turn.take().or(turn);
@@ -331,10 +346,11 @@ impl<T: Stream, S: Service> Connection<T, S> {
         }
     }
 
-    /// Takes no more requests, and closes when the service has answered those it has.
+    /// Starts a graceful shutdown: accepts no more requests, and closes once the service has replied to those
+    /// in progress, or at `deadline`.
     fn drain(&mut self, deadline: Instant) {
         if self.closing.is_none() {
-            // The service never saw these: nobody else answers their slots.
+            // The service never saw these requests, so their slots must be completed here.
             for request in self.pending.drain(..) {
                 self.queue.reply(request.slot, Reply::none());
             }
@@ -347,7 +363,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
         }
     }
 
-    /// Takes no more requests, and closes shortly, with what is finished by then sent.
+    /// Stops accepting requests, and closes the connection within `LINGER`, after sending the responses that
+    /// are complete by then.
     fn refuse(&mut self, reason: CloseReason, now: Instant, awaits_replies: bool) {
         if !awaits_replies {
             self.pending.clear();
@@ -355,7 +372,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
         self.closing = Some(Closing { reason, deadline: now + LINGER, awaits_replies, lingers: false });
     }
 
-    /// Parses whole frames as far as the limits allow and calls the service; true if anything came of it.
+    /// Parses complete frames within the in-flight limit and passes the requests to the service. Returns
+    /// whether the service consumed a request or the connection started closing.
     fn hand_over(&mut self, now: Instant) -> bool {
         if self.muted_until.is_some() {
             return false;
@@ -411,14 +429,15 @@ impl<T: Stream, S: Service> Connection<T, S> {
                     let answer = self.headers.apis().unsupported_version_answer(correlation_id);
                     self.queue.reply(self.queue.open_slot(), Reply::new(answer));
                 }
-                // The requests before it are served; nothing behind it can be trusted.
+                // Serve the earlier requests, but nothing after this frame can be trusted.
                 Err(reason) => return self.refuse(reason, now, true),
             }
         }
     }
 
-    /// Looks at the beginning of a long frame: one that is not served ends the connection before the rest is read, and the
-    /// service says whether all of it is needed.
+    /// Parses the header of a long frame before the body has arrived. An unsupported API closes the connection
+    /// before the rest is read. Otherwise the service may supply a filter that discards unneeded parts of the
+    /// body.
     fn look_ahead(&mut self) -> Result<(), CloseReason> {
         let Some(head) = self.frames.unseen_head()? else { return Ok(()) };
         let head_bytes = head.len();
@@ -427,12 +446,12 @@ impl<T: Stream, S: Service> Connection<T, S> {
                 let sift = self.shared.service.sift(&header);
                 self.frames.seen(head_bytes - body.len(), sift);
             }
-            // The header may not be whole yet.
+            // The header may still be incomplete.
             Err(CloseReason::Header) if head_bytes < HEAD_BYTES_MAX => {}
             Err(reason @ CloseReason::UnsupportedApi { .. }) if !self.frames.is_too_long() => {
                 return Err(reason);
             }
-            // For whoever gets the whole frame, or finds it too long.
+            // `parse` handles these cases once the frame is complete or turns out to be too long.
             Ok(Frame::UnsupportedApiVersions { .. }) | Err(_) => self.frames.seen(head_bytes, None),
         }
         Ok(())
@@ -440,7 +459,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
 
     fn poll_read(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Result<(), CloseReason>> {
         if !self.may_read() {
-            // The peer is not to blame for what it cannot send.
+            // The server has paused reading, so this time must not count towards the client's timeouts.
             self.read_at = now;
             self.frames.excuse();
             return Poll::Pending;
@@ -475,7 +494,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
         if self.login_phase().is_some() { 1 } else { self.limits.requests_in_flight_max.max(1) }
     }
 
-    /// Whether the connection has to give way to a newer one. Once its client has authenticated, it never has.
+    /// Whether this connection was evicted to admit a newer one. Also updates its eviction rank, and releases
+    /// its permit once the client has authenticated, after which it cannot be evicted.
     fn is_evicted(&mut self, cx: &Context<'_>) -> bool {
         let Some(seat) = &self.seat else { return false };
         if seat.poll_evicted(cx).is_ready() {
@@ -493,7 +513,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
         self.shared.service.login_phase(&self.ctx.state)
     }
 
-    /// Acts on a deadline that has passed, or waits for the next.
+    /// Handles the earliest deadline if it has passed, and otherwise arms the timer for it.
     fn poll_clock(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Result<(), CloseReason>> {
         let Some((deadline, alarm)) = self.next_alarm() else { return Poll::Pending };
         if deadline <= now {
@@ -502,7 +522,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
         self.timer.poll_until(cx, deadline).map(Ok)
     }
 
-    /// The first deadline; `None` while all depends on the service.
+    /// Returns the connection's earliest deadline and its kind. Returns `None` if the connection is waiting
+    /// only for the service.
     fn next_alarm(&self) -> Option<(Instant, Alarm)> {
         let active_at = self.read_at.max(self.wrote_at);
         let after = |since: Instant, time: Duration, alarm| Some((since.checked_add(time)?, alarm));
@@ -532,7 +553,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
 
     fn ring(&mut self, alarm: Alarm) -> Result<(), CloseReason> {
         match alarm {
-            Alarm::Close => return Err(self.closing.take().expect("its deadline rang").reason),
+            Alarm::Close => return Err(self.closing.take().expect("only a closing connection has a close deadline").reason),
             Alarm::WriteStalled => return Err(CloseReason::WriteStalled),
             Alarm::FrameStalled => return Err(CloseReason::FrameStalled),
             Alarm::LongFrame if self.frames.holds_up_others(Instant::now()) => {
@@ -556,16 +577,20 @@ impl<T: Stream, S: Service> Connection<T, S> {
     }
 }
 
-/// To be polled again when every task that is ready, and the events of sockets, had their turn. Waking oneself would call
-/// a second worker each time; this does so only if it is asleep and nobody looks for work. (A pipe as a bell, which
-/// calls nobody, was tried: 1.4x less CPU for a client in lockstep, but twice its p99, and nothing end to end.)
+/// Schedules the current task to be polled again after all other ready tasks and pending socket events. The
+/// caller must then return `Poll::Pending`.
+///
+/// Waking the task directly would notify a second worker every time; yielding does so only if that worker is
+/// asleep and no other worker is searching for work. A self-pipe, which notifies no worker, was tried: it used
+/// 1.4x less CPU for a lockstep client, but doubled its p99 and gained nothing end to end.
 pub(crate) fn step_back(cx: &mut Context<'_>) {
     let first = pin!(tokio::task::yield_now()).poll(cx);
     assert!(first.is_pending(), "the first poll is the yield");
 }
 
-/// One timer that is moved rarely: a deadline that recedes is armed again only when the earlier one has rung, and a
-/// timer that is armed is not polled again (a simulated one would be entered into the heap each time).
+/// A timer for a frequently changing deadline that avoids rearming. If the deadline moves later, the timer is
+/// rearmed only after the earlier deadline has fired. An armed timer is not polled again, because each poll of
+/// a simulated timer adds a heap entry.
 #[derive(Default)]
 pub(crate) struct Timer {
     sleep: Option<Pin<Box<Sleep>>>,
@@ -573,7 +598,7 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
-    /// `Ready` at `deadline` or before it.
+    /// Waits for `deadline`. May return `Ready` early, so the caller must check the time again.
     pub(crate) fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         if sleep.deadline() > deadline || sleep.is_elapsed() {

@@ -1,5 +1,5 @@
-//! Work of which a panic harms nothing but itself: a task that serves one client, which loses its connection, or a call
-//! that is made again another way. Whoever ends the process on a panic asks here first.
+//! Marks work whose panic affects only that work: a task that serves one client, which then loses its
+//! connection, or a call that has a fallback. The panic hook checks this mark before it terminates the process.
 
 use std::future::Future;
 
@@ -7,17 +7,20 @@ tokio::task_local! {
     static CONTAINED: &'static str;
 }
 
-/// Runs a task that nobody but its client misses; `what` names it in the log.
+/// Wraps a task that serves a single client, so that a panic in it does not terminate the process. `label`
+/// identifies the task in the log.
 pub fn contained<F: Future>(what: &'static str, task: F) -> impl Future<Output = F::Output> {
     CONTAINED.scope(what, task)
 }
 
-/// Runs a call whose panic the caller catches.
+/// Runs `call` so that a panic in it does not terminate the process. The caller must catch the panic. `label`
+/// identifies the call in the log.
 pub fn contain<R>(what: &'static str, call: impl FnOnce() -> R) -> R {
     CONTAINED.sync_scope(what, call)
 }
 
-/// What runs on this thread, if a panic harms nothing else.
+/// Returns the label of the contained task or call that is running on this thread. `None` means that a panic
+/// here is not contained.
 pub fn contained_now() -> Option<&'static str> {
     CONTAINED.try_with(|what| *what).ok()
 }

@@ -1,9 +1,9 @@
-//! What a server has seen, for metrics. Owned by the server, never process-wide.
+//! Connection and traffic counters for metrics. Each server owns its counters; they are never process-wide.
 
 use crate::close::CloseReason;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Running totals of one server. Read them with [`Counters::snapshot`].
+/// The cumulative connection and traffic counters of one server. Read them with [`ServerCounters::snapshot`].
 #[derive(Debug, Default)]
 pub struct Counters {
     pub(crate) connections_accepted: AtomicU64,
@@ -20,47 +20,47 @@ pub struct Counters {
     closed: [AtomicU64; CloseReason::KINDS],
 }
 
-/// The counters at one moment.
+/// A point-in-time copy of a server's connection and traffic counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CountersSnapshot {
-    /// Connections that got a task.
+    /// The number of connections that were admitted and given a task.
     pub connections_accepted: u64,
-    /// Connections dropped at the door (`max.connections.per.ip`).
+    /// The number of connections dropped on accept because of `max.connections.per.ip`.
     pub connections_refused: u64,
-    /// Connections closed because their address connects too often.
+    /// The number of connections closed because their IP address exceeded its connection rate.
     pub connections_throttled: u64,
-    /// Failures of accept itself, such as too many open files.
+    /// The number of failed accept calls, for example because of too many open files.
     pub accept_errors: u64,
     /// Bytes read from clients.
     pub bytes_in: u64,
     /// Bytes written to clients.
     pub bytes_out: u64,
-    /// Requests handed to the service.
+    /// The number of requests passed to the service.
     pub requests: u64,
-    /// Calls of the service; requests per batch shows how well pipelining works.
+    /// The number of request batches passed to the service. Requests per batch shows how well clients pipeline.
     pub batches: u64,
-    /// Replies taken for writing, those without an answer included.
+    /// The number of replies collected for writing, including those that send no response.
     pub replies: u64,
-    /// Replies that muted their connection.
+    /// The number of replies that throttled, and therefore muted, their connection.
     pub throttles: u64,
-    /// Ends of connections, by [`CloseReason::kind`].
+    /// The number of closed connections per reason, indexed by [`CloseReason::kind`].
     pub closed: [u64; CloseReason::KINDS],
 }
 
 impl CountersSnapshot {
-    /// How many connections ended for the same kind of reason as `reason`.
+    /// Returns the number of connections that closed with the same `CloseReason` variant as `reason`.
     pub fn closed_for(&self, reason: &CloseReason) -> u64 {
         self.closed[reason.kind()]
     }
 
-    /// Connections open now.
+    /// Returns the number of connections that were open at the time of the snapshot.
     pub fn connections_open(&self) -> u64 {
         self.connections_accepted.saturating_sub(self.closed.iter().sum())
     }
 }
 
 impl Counters {
-    /// Handshakes of TLS that have failed.
+    /// Returns the number of failed TLS handshakes.
     pub fn handshakes_failed(&self) -> u64 {
         self.handshakes_failed.load(Relaxed)
     }
@@ -69,7 +69,8 @@ impl Counters {
         self.closed[reason.kind()].fetch_add(1, Relaxed);
     }
 
-    /// The totals so far. Not one atomic picture: each counter is exact by itself.
+    /// Returns the current values of the counters. Each value is exact, but they are not read atomically as a
+    /// set.
     pub fn snapshot(&self) -> CountersSnapshot {
         CountersSnapshot {
             closed: std::array::from_fn(|kind| self.closed[kind].load(Relaxed)),

@@ -1,30 +1,34 @@
-//! Whoever waited for an answer has it before the one whose request brought it about.
+//! Sends the response to a waiting client before the response to the client whose request completed that wait.
 //!
-//! A consumer that waits for a record is further from using it than its producer from hearing that it is stored: it
-//! parses, hands over and asks again. And whom the kernel wakes first runs first. So a connection whose request has woken
-//! others ([`Courtesy::woken`]) waits until one of them had its [`WokenConnection`] at the socket. (Giving way through the runtime
-//! instead calls a second worker each time, which then competes with the clients. Giving the core to the kernel after the
-//! turn was tried: nothing end to end.)
+//! For example, a consumer that waits for a record has more work left than the producer that waits for its
+//! acknowledgement: it must parse the record, deliver it and fetch again. The process that the kernel wakes
+//! first also runs first. So a connection whose request woke other connections ([`YieldPolicy::record_wake`])
+//! waits until one of them has been polled.
 //!
-//! Nobody waits for a turn that does not come: it is over when the [`WokenConnection`] is dropped, however that happens.
+//! Yielding through the runtime instead would wake a second worker every time, which then competes with the
+//! clients. Yielding the CPU to the kernel after the poll was tried, and gained nothing end to end.
+//!
+//! The wait always ends, because it ends when a [`WokenConnection`] is dropped, for whatever reason.
 
 use highwater_core::sync::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::task::Waker;
 
-/// One for all connections of a server.
+/// Lets a connection yield to the connections that its request woke, so that their responses are written first.
+/// All connections of a server share one instance.
 #[derive(Debug, Default)]
 pub(crate) struct Courtesy {
-    /// Parked connections that an answer has woken.
+    /// The total number of times that a reply has woken a parked connection.
     woken: AtomicU64,
-    /// How many of them had their turn.
+    /// The total number of woken connections that have since been polled or closed.
     done: AtomicU64,
     is_waited: AtomicBool,
     waiting: Mutex<Vec<Waker>>,
 }
 
-/// A moment in the life of a [`Courtesy`].
+/// The counters of a [`YieldPolicy`], captured before a request is dispatched, to detect whether the request
+/// woke other connections.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     woken: u64,
@@ -36,21 +40,23 @@ impl Courtesy {
         Moment { woken: self.woken.load(Relaxed), done: self.done.load(SeqCst) }
     }
 
-    /// Notes that a parked connection is about to be woken.
+    /// Records that a parked connection is about to be woken. That connection drops the returned guard after
+    /// its next poll.
     pub(crate) fn woken(self: &Arc<Self>) -> WokenConnection {
         self.woken.fetch_add(1, Relaxed);
         WokenConnection(self.clone())
     }
 
-    /// Has the task woken when the first of those who were woken since `moment` had its turn; false if there is none
-    /// to wait for.
+    /// Registers `waker` to be woken once a woken connection has been polled. Returns `false`, without
+    /// registering, if no connection was woken since `snapshot` or one has already been polled since then.
     pub(crate) fn waits(&self, moment: Moment, waker: &Waker) -> bool {
         if self.woken.load(Relaxed) == moment.woken {
             return false;
         }
         let mut waiting = self.waiting.lock();
         waiting.push(waker.clone());
-        // First this, then the look at `done`; the other side goes the other way round, so one of the two is seen.
+        // Set the flag before reading `polled`. `record_polled` uses the opposite order, so at least one side
+        // sees the other's write.
         self.is_waited.store(true, SeqCst);
         if self.done.load(SeqCst) == moment.done {
             return true;
@@ -76,7 +82,8 @@ impl Courtesy {
     }
 }
 
-/// The turn of a connection that an answer has woken: over when dropped.
+/// A guard held for a connection that a reply has woken. Dropping it, after the connection's poll, resumes the
+/// connections that yielded.
 #[derive(Debug)]
 pub(crate) struct WokenConnection(Arc<Courtesy>);
 
@@ -117,7 +124,7 @@ mod tests {
         drop(second);
         assert_eq!(woken.0.load(Relaxed), 1);
         drop(first);
-        assert_eq!(woken.0.load(Relaxed), 1, "it waits once");
+        assert_eq!(woken.0.load(Relaxed), 1, "the waiter is woken only once");
     }
 
     #[test]
@@ -126,11 +133,11 @@ mod tests {
         let (woken, waker) = task();
         let before = courtesy.woken();
         let moment = courtesy.now();
-        assert!(!courtesy.waits(moment, &waker), "woken before its request");
+        assert!(!courtesy.waits(moment, &waker), "the wake preceded the request");
         drop(before);
         let moment = courtesy.now();
         drop(courtesy.woken());
-        assert!(!courtesy.waits(moment, &waker), "quicker than the one who woke it");
+        assert!(!courtesy.waits(moment, &waker), "the woken connection was already polled");
         assert_eq!(woken.0.load(Relaxed), 0);
         assert!(courtesy.waiting.lock().is_empty());
     }

@@ -1,11 +1,13 @@
-//! From bytes to frames, in one buffer whose size follows the bytes that really arrived.
+//! Splits a byte stream into length-prefixed frames, using one buffer that grows with the bytes actually
+//! received.
 //!
-//! A length prefix is a promise and costs nothing: the buffer grows with what was received, by doubling. Only a
-//! connection that has sent frames of some size gets room for the next one of that size at once, so that a busy
-//! producer's frames are read into place, without a second copy.
+//! A length prefix alone allocates nothing: the buffer doubles as data arrives. Only a connection that has
+//! already sent a frame of some size gets a buffer of that size up front, so that a busy producer's frames are
+//! read in place, without a second copy.
 //!
-//! A frame longer than [`FREE_BYTES`] is looked at as soon as its header is there: the service may leave out what it will
-//! refuse anyway ([`Sift`]). The rest of it is read once its memory is claimed ([`crate::memory`]).
+//! A frame longer than [`FREE_BYTES`] is a *long frame*. Its header is inspected as soon as it arrives, so that
+//! the service can discard parts that it would reject anyway ([`Sift`]). The rest is read once its memory is
+//! reserved ([`crate::memory`]).
 
 use crate::close::{CloseReason, OtherProtocol};
 use crate::memory::{Claim, FREE_BYTES, Place, RequestMemory};
@@ -19,65 +21,76 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-/// First size of a read buffer.
+/// The initial size of a connection's read buffer.
 const READ_BYTES_MIN: usize = 4 << 10;
-/// Largest frame whose like is given room at once.
+/// The largest buffer that is allocated up front for a frame because the connection has already sent a frame of
+/// that size.
 const TRUSTED_BYTES_MAX: usize = 4 << 20;
-/// The buffer of a client whose requests wait in the socket. It takes five batches of 64 KiB, which then reach the log in one write.
+/// The read buffer size for a client whose requests are queuing up in the socket. It fits five 64 KiB batches,
+/// which then reach the log in one write.
 const WIDE_BYTES: usize = 384 << 10;
 const PREFIX: usize = 4;
-/// How much of a long frame must be there before it is looked at: key, version and correlation id.
+/// The number of bytes of a long frame that must arrive before its header is inspected: API key, version and
+/// correlation id.
 const HEAD_BYTES_MIN: usize = 8;
-/// How much of it is looked at. A longer header is read with its frame.
+/// The maximum number of bytes of a long frame that are inspected early. A longer header is parsed once the
+/// frame is complete.
 pub(crate) const HEAD_BYTES_MAX: usize = 1 << 10;
-/// The memory that a request may take which is decoded as a whole, in multiples of its bytes (see
-/// [`highwater_protocol::Reader::memory_max`]), its bytes included.
+/// The memory to reserve for a request that is decoded in full, as a multiple of its encoded size. Includes the
+/// encoded bytes (see [`highwater_protocol::Reader::memory_max`]).
 const DECODED_WEIGHT: u64 = 5;
-/// In so many parts of the time that a long frame may take it is looked whether more of it comes.
+/// How many times the progress of a long frame is checked within its timeout.
 const LOOKS: u32 = 20;
-/// What must come of a long frame between two looks, unless it is shorter than so many of these: less would take too long.
+/// The minimum number of bytes of a long frame that must arrive between two progress checks. For a small frame,
+/// the minimum is its length divided by `PROGRESS_CHECKS`, if that is less.
 const STEADY_BYTES: usize = 32 << 10;
 
+/// Reads length-prefixed frames from a stream, and manages the read buffer and its memory reservations.
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     buf: BytesMut,
-    /// Whom long frames ask for memory. Only those of clients do.
+    /// The server's memory budget from which long frames reserve. Only client connections have one.
     memory: Option<Arc<RequestMemory>>,
-    /// For the memory of `buf`, if it has more than each connection may.
+    /// The reservation that covers `buf`, if the buffer exceeds the per-connection allowance `FREE_BYTES`.
     claim: Option<Arc<Claim>>,
-    /// For all of the frame under way.
+    /// The reservation for the full length of the frame that is being received.
     frame_claim: Option<Arc<Claim>>,
     place: Option<Place>,
     long: Option<LongFrame>,
     frame_bytes_max: usize,
-    /// How long a frame may take to come in while others wait for its memory.
+    /// How long a long frame may take to arrive while other connections are waiting for memory.
     long_time_max: Duration,
     read_bytes_max: usize,
-    /// How much to offer the next read when no frame is known to be under way.
+    /// The buffer space to offer to the next read when no frame of known length is in progress.
     read_bytes: usize,
-    /// The longest frame received since the buffer was last released, up to [`TRUSTED_BYTES_MAX`].
+    /// The length of the longest frame received since the buffer was last released, capped at
+    /// [`TRUSTED_BYTES_MAX`]. Up to this size, a frame's buffer is allocated up front.
     trusted_bytes: usize,
-    /// The last read has filled the buffer, although that had its full size.
+    /// Whether the last read filled a buffer of the maximum regular size, which suggests that more requests are
+    /// queued in the socket.
     is_backlogged: bool,
-    /// Released, and nothing read since: memory is held only while the stream is asked.
+    /// Whether nothing has been read since the buffer was released. In this state, a buffer is allocated only
+    /// for the duration of a read attempt.
     quiet: bool,
 }
 
-/// A long frame under way whose header was read.
+/// The state of a partially received frame that is longer than `FREE_BYTES` and whose header has been
+/// inspected.
 struct LongFrame {
     announced: i32,
     sift: Option<Box<dyn Sift>>,
-    /// Where its body begins in the buffer.
+    /// The position in the read buffer at which the request body starts.
     body_at: usize,
-    /// Bytes still to come that are not kept.
+    /// The number of upcoming bytes to discard on arrival, as the request filter decided.
     left_out: usize,
-    /// What has come since the last look.
+    /// The number of bytes received since the last progress check.
     received: usize,
-    /// When to look whether others wait for its memory.
+    /// The time of the next check whether this frame has stalled while other connections wait for memory.
     look_at: Instant,
-    /// When it has taken too long.
+    /// The time after which the frame counts as stalled even if bytes are still arriving.
     ends_at: Instant,
-    /// Nothing was read for a while, so that its time begins anew.
+    /// Whether the server paused reading since the last progress check. If so, the next check restarts the
+    /// frame's timeout.
     is_excused: bool,
 }
 
@@ -87,7 +100,7 @@ impl fmt::Debug for LongFrame {
     }
 }
 
-/// A frame together with the claim on its memory.
+/// A complete frame that keeps its memory reservation alive until the last slice of the frame is dropped.
 struct Claimed {
     frame: Bytes,
     _claim: Arc<Claim>,
@@ -118,12 +131,14 @@ impl FrameReader {
         }
     }
 
-    /// One whose long frames share this memory with others, and are looked at before they are whole.
+    /// Makes the reader reserve long frames from the shared budget `memory`, and allows their headers to be
+    /// inspected before they are complete.
     pub(crate) fn sharing(self, memory: Arc<RequestMemory>, long_time_max: Duration) -> Self {
         Self { memory: Some(memory), long_time_max, ..self }
     }
 
-    /// Reads what the stream has, once. `Ready(0)` is its end.
+    /// Reads once from `stream` into the buffer, and returns the number of bytes read. Zero means the end of
+    /// the stream.
     pub(crate) fn poll_read<S>(
         &mut self,
         cx: &mut Context<'_>,
@@ -154,16 +169,17 @@ impl FrameReader {
         read
     }
 
-    /// Takes bytes that were read elsewhere.
+    /// Appends bytes that the caller read from the stream directly.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.buf.extend_from_slice(bytes);
     }
 
-    /// The beginning of a long frame that nobody has looked at yet, without its length.
+    /// Returns the first bytes, after the length prefix, of an incomplete long frame that has not been
+    /// inspected yet. Returns `None` if there is no such frame, and an error if the bytes are TLS or HTTP.
     pub(crate) fn unseen_head(&self) -> Result<Option<Bytes>, CloseReason> {
         let Some(length) = self.announced() else { return Ok(None) };
         let have = self.buf.len() - PREFIX;
-        // One that is short, whole, or no frame at all is for `next_frame`.
+        // `next_frame` handles short frames, complete frames and invalid lengths.
         let is_long = usize::try_from(length).is_ok_and(|bytes| PREFIX + bytes > FREE_BYTES && bytes > have);
         if !is_long || self.long.is_some() || have < HEAD_BYTES_MIN {
             return Ok(None);
@@ -174,16 +190,17 @@ impl FrameReader {
         }
     }
 
-    /// Says what the long frame under way is: its header has so many bytes, and `sift` may leave out some of the others.
+    /// Marks the current long frame as inspected and starts its timeout. `header_bytes` is the length of its
+    /// request header, and `filter` may discard parts of its body.
     pub(crate) fn seen(&mut self, header_bytes: usize, sift: Option<Box<dyn Sift>>) {
-        let announced = self.announced().expect("its head was asked for");
+        let announced = self.announced().expect("the frame's head was inspected");
         let now = Instant::now();
         self.long = Some(LongFrame {
             announced,
             sift,
             body_at: PREFIX + header_bytes,
             left_out: 0,
-            // What is there already: it counts as steady until the second look.
+            // Count the bytes already buffered as progress for the first check.
             received: self.buf.len(),
             look_at: now + self.long_time_max / LOOKS,
             ends_at: now + self.long_time_max,
@@ -192,7 +209,8 @@ impl FrameReader {
         self.leave_out_from(self.buf.len());
     }
 
-    /// The next whole frame, without its length and without what was left out.
+    /// Returns the next complete frame, without its length prefix and any discarded parts, or `None` if more
+    /// bytes are needed.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Bytes>, CloseReason> {
         let Some(frame_bytes) = self.frame_bytes()? else { return Ok(None) };
         if self.buf.len() < PREFIX + frame_bytes || self.is_dropping() {
@@ -205,29 +223,30 @@ impl FrameReader {
         self.frame_claim = None;
         let Some(claim) = self.claim.clone() else { return Ok(Some(frame)) };
         if frame_bytes > TRUSTED_BYTES_MAX {
-            // Its memory is its own: the next frame is not as long.
+            // Leave the buffer to this frame alone, because the next frame is unlikely to be as long.
             self.shrink();
         }
         Ok(Some(Bytes::from_owner(Claimed { frame, _claim: claim })))
     }
 
-    /// Whether a frame was begun.
+    /// Whether the buffer contains bytes that have not been returned as a frame yet.
     pub(crate) fn is_partial(&self) -> bool {
         !self.buf.is_empty()
     }
 
-    /// Whether the frame under way waits for memory, and the peer for us.
+    /// Whether reading is paused because the current frame is waiting for a memory reservation.
     pub(crate) const fn waits_for_memory(&self) -> bool {
         self.place.is_some()
     }
 
-    /// When to look whether others wait for the memory of the frame under way.
+    /// Returns when to call `check_stalled` next, or `None` unless a long frame with a memory reservation is in
+    /// progress.
     pub(crate) fn look_at(&self) -> Option<Instant> {
         self.long.as_ref().filter(|_| self.claim.is_some()).map(|long| long.look_at)
     }
 
-    /// Whether others wait for the memory of the frame under way, and it stands still or takes too long. Asked at
-    /// [`FrameReader::look_at`].
+    /// Returns whether the current long frame has stalled or timed out while other connections are waiting for
+    /// memory, and schedules the next check. Call it at [`FrameReader::next_check_at`].
     pub(crate) fn holds_up_others(&mut self, now: Instant) -> bool {
         let Some(long) = &mut self.long else { return false };
         if std::mem::take(&mut long.is_excused) {
@@ -240,7 +259,8 @@ impl FrameReader {
         !is_steady && self.is_memory_short()
     }
 
-    /// The peer is not to blame for what was not read until now.
+    /// Records that the server paused reading, so that the delay does not count against the client's current
+    /// long frame.
     pub(crate) const fn excuse(&mut self) {
         if let Some(long) = &mut self.long {
             long.is_excused = true;
@@ -251,14 +271,15 @@ impl FrameReader {
         self.memory.as_ref().is_some_and(|memory| memory.is_short())
     }
 
-    /// Whether the frame under way is announced as longer than any may be.
+    /// Whether the current frame's length prefix exceeds the maximum frame size.
     pub(crate) fn is_too_long(&self) -> bool {
         self.announced()
             .and_then(|length| usize::try_from(length).ok())
             .is_some_and(|n| n > self.frame_bytes_max)
     }
 
-    /// Refuses a frame that is too long for a client that has not logged in.
+    /// Rejects the current frame if it exceeds `bytes_max`, the size limit for a client that has not
+    /// authenticated.
     pub(crate) fn check_login_length(&self, bytes_max: usize) -> Result<(), CloseReason> {
         let Some(length) = self.announced().filter(|length| length.unsigned_abs() as usize > bytes_max)
         else {
@@ -276,12 +297,12 @@ impl FrameReader {
         })
     }
 
-    /// Whether there is memory to release.
+    /// Whether data has been read since the last `release`, so that the buffer may hold memory to free.
     pub(crate) fn is_spacious(&self) -> bool {
         !self.quiet
     }
 
-    /// Gives the buffer's memory back, except for what is in it.
+    /// Frees the buffer's spare capacity and resets its growth heuristics. Buffered bytes are preserved.
     pub(crate) fn release(&mut self) {
         self.quiet = true;
         self.read_bytes = READ_BYTES_MIN;
@@ -289,12 +310,13 @@ impl FrameReader {
         self.shrink();
     }
 
-    /// The length that the buffer begins with.
+    /// Returns the length prefix at the start of the buffer, or `None` if it has not fully arrived.
     fn announced(&self) -> Option<i32> {
         self.buf.first_chunk::<PREFIX>().map(|prefix| i32::from_be_bytes(*prefix))
     }
 
-    /// The length of the frame that begins the buffer, once its prefix is there.
+    /// Returns the validated length of the frame at the start of the buffer, or `None` if its prefix has not
+    /// fully arrived. Fails if the length is negative or too large.
     fn frame_bytes(&self) -> Result<Option<usize>, CloseReason> {
         let Some(length) = self.announced() else { return Ok(None) };
         let Ok(bytes) = usize::try_from(length) else { return Err(CloseReason::FrameLength(length)) };
@@ -303,7 +325,7 @@ impl FrameReader {
         }
         match &self.long {
             None if self.memory.is_some() && self.buf.len() < PREFIX + HEAD_BYTES_MIN => Ok(Some(bytes)),
-            // The limit is for what is kept.
+            // The size limit applies to the bytes that remain after filtering.
             Some(long) if long.sift.is_some() && self.buf.len() <= PREFIX + self.frame_bytes_max => {
                 Ok(Some(bytes))
             }
@@ -311,12 +333,13 @@ impl FrameReader {
         }
     }
 
-    /// Whether what comes next is not kept.
+    /// Whether the next incoming bytes belong to a range that the request filter discards.
     fn is_dropping(&self) -> bool {
         self.long.as_ref().is_some_and(|long| long.left_out > 0)
     }
 
-    /// Drops what is to be left out of the bytes from `from` on, which are new, and looks at the others.
+    /// Applies the request filter to the newly received bytes, which start at buffer position `from`. Removes
+    /// discarded ranges from the buffer and reduces the length prefix accordingly.
     fn leave_out_from(&mut self, from: usize) {
         let Some(long) = &mut self.long else { return };
         let dropped = long.left_out.min(self.buf.len() - from);
@@ -326,31 +349,33 @@ impl FrameReader {
             && let Some(sift) = &mut long.sift
         {
             let length =
-                i32::from_be_bytes(*self.buf.first_chunk().expect("the frame under way has a prefix"));
-            let end = PREFIX + usize::try_from(length).expect("the frame under way has a length");
+                i32::from_be_bytes(*self.buf.first_chunk().expect("the current frame has a length prefix"));
+            let end = PREFIX + usize::try_from(length).expect("the current frame's length is not negative");
             let here = end.min(self.buf.len());
             let Some(cut) = sift.sift(&mut self.buf[long.body_at..here]) else { return };
             let at = long.body_at + cut.at;
             if at + cut.bytes > end {
-                // More than the frame has: whoever decodes it will say so.
+                // The range extends past the end of the frame. The decoder will report the malformed request.
                 long.sift = None;
                 return;
             }
             let dropped = cut.bytes.min(here - at);
             remove(&mut self.buf, at, dropped);
             long.left_out = cut.bytes - dropped;
-            let kept = i32::try_from(end - PREFIX - cut.bytes).expect("it is less than before");
+            let kept = i32::try_from(end - PREFIX - cut.bytes).expect("filtering only shortens the frame");
             self.buf[..PREFIX].copy_from_slice(&kept.to_be_bytes());
         }
     }
 
-    /// Makes room for the next read. Waits if that takes memory that others have.
+    /// Ensures that the buffer has capacity for the next read. Returns `Pending` while the required memory
+    /// reservation is unavailable.
     fn poll_room(&mut self, cx: &Context<'_>) -> Poll<()> {
         if self.buf.is_empty() && self.claim.is_some() && self.is_memory_short() {
             self.shrink();
         }
         if self.buf.is_empty() {
-            // Back to the buffer's beginning while that is free: a frame that does not fit behind the last one is moved there.
+            // Rewind to the start of the allocation while that needs no copy. Otherwise a frame that does not
+            // fit after the previous one would have to be moved.
             let _ = self.buf.try_reclaim(self.buf.capacity() + 1);
         }
         if std::mem::take(&mut self.is_backlogged) {
@@ -375,7 +400,8 @@ impl FrameReader {
         Poll::Ready(())
     }
 
-    /// Takes a buffer for several short frames, if there is memory to spare.
+    /// Switches to a buffer of `BACKLOG_BUFFER_BYTES`, which fits several short frames, if the memory budget
+    /// has spare capacity.
     fn widen(&mut self) {
         let is_long =
             self.announced().is_some_and(|length| PREFIX + length.unsigned_abs() as usize > FREE_BYTES);
@@ -388,7 +414,8 @@ impl FrameReader {
         }
     }
 
-    /// Makes the buffer `wanted` bytes large, for a frame that has `whole`.
+    /// Grows the buffer to `capacity` bytes for a frame of `frame_size` bytes, prefix included. Growing beyond
+    /// `FREE_BYTES` requires a reservation for the entire frame, and may have to wait for it.
     fn poll_grow(&mut self, cx: &Context<'_>, wanted: usize, whole: usize) -> Poll<()> {
         let have = self.buf.len();
         if self.buf.try_reclaim(wanted - have) {
@@ -401,7 +428,8 @@ impl FrameReader {
         let is_decoded_whole = self.long.as_ref().is_some_and(|long| long.sift.is_none());
         let weight = if is_decoded_whole { DECODED_WEIGHT } else { 1 };
         let bytes = whole.min(PREFIX + self.frame_bytes_max) as u64 * weight;
-        // Only who has sent long frames before, or half of this one, need not begin with what every connection has.
+        // A client must fill its free allowance before it can reserve, unless it has sent long frames before or
+        // half of this one.
         let may_claim = have >= FREE_BYTES || wanted == whole;
         let claim = match self.frame_claim.take().filter(|claim| claim.covers(bytes)) {
             Some(claim) => claim,
@@ -414,7 +442,8 @@ impl FrameReader {
                     return Poll::Ready(());
                 }
                 None => {
-                    // Whoever waits must not wait for itself.
+                    // Release the buffer's reservation first, so that the connection does not wait for its own
+                    // memory.
                     self.claim = None;
                     Arc::new(ready!(memory.poll_claim(cx, bytes, &mut self.place)))
                 }
@@ -425,7 +454,8 @@ impl FrameReader {
         Poll::Ready(())
     }
 
-    /// Room for `additional` bytes: in this buffer if no slice of it is alive, else in a new one.
+    /// Ensures capacity for `additional` bytes. Reuses the current allocation if no frame still references it,
+    /// and otherwise allocates a new buffer.
     fn reserve(&mut self, additional: usize) {
         if !self.buf.try_reclaim(additional) {
             let claim = self.claim.take().filter(|_| self.buf.len() > FREE_BYTES);
@@ -433,7 +463,7 @@ impl FrameReader {
         }
     }
 
-    /// Keeps no more memory than what is in the buffer needs.
+    /// Shrinks the buffer to its contents, and releases the reservations if the contents fit in `FREE_BYTES`.
     fn shrink(&mut self) {
         let claim = self.claim.take().filter(|_| self.buf.len() > FREE_BYTES);
         if claim.is_none() {
@@ -442,7 +472,8 @@ impl FrameReader {
         self.reallocate(self.buf.len(), claim);
     }
 
-    /// A buffer of exactly this capacity with the same content (`BytesMut` alone would double).
+    /// Moves the contents to a new buffer of exactly `capacity` bytes, covered by `reservation`. `BytesMut` on
+    /// its own would double the capacity.
     fn reallocate(&mut self, capacity: usize, claim: Option<Arc<Claim>>) {
         let mut buf = BytesMut::with_capacity(capacity);
         buf.extend_from_slice(&self.buf);
@@ -451,7 +482,7 @@ impl FrameReader {
     }
 }
 
-/// Takes `bytes` bytes at `at` out of a buffer.
+/// Removes `bytes` bytes at position `start` from `buf`, and shifts the remainder down.
 fn remove(buf: &mut BytesMut, at: usize, bytes: usize) {
     if bytes > 0 {
         let end = buf.len();

@@ -1,4 +1,4 @@
-//! Request headers: which API is called, in which version and by whom.
+//! Parses Kafka request headers: the API key, API version, correlation id and client id.
 
 use crate::api_table::{API_VERSIONS, ApiRange, ApiTable};
 use crate::close::CloseReason;
@@ -6,28 +6,30 @@ use crate::service::RequestHeader;
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
 
-/// What a frame turned out to be.
+/// The result of parsing the request header of a frame.
 #[derive(Debug)]
 pub(crate) enum Frame {
-    /// A request to hand on.
+    /// A supported request for the service, as its header and its body.
     Request(RequestHeader, Bytes),
-    /// ApiVersions in a version that is not served: answered here.
+    /// An ApiVersions request with an unsupported version. The connection responds without involving the
+    /// service.
     UnsupportedApiVersions { correlation_id: i32 },
 }
 
 impl Frame {
-    /// A message of SASL that came without a header.
+    /// Wraps a raw SASL message, which has no request header, as a SaslAuthenticate request.
     pub(crate) fn bare(body: Bytes) -> Self {
         let api_key = highwater_protocol::ApiKey::SaslAuthenticate.code();
         Self::Request(RequestHeader { api_key, api_version: 0, correlation_id: 0, client_id: None }, body)
     }
 }
 
-/// Parses headers and knows what is served.
+/// Parses the request headers of one connection, and checks them against the supported APIs and versions.
 #[derive(Debug)]
 pub(crate) struct HeaderParser {
     apis: Arc<ApiTable>,
-    /// The client id of the request before, which is that of the next, too.
+    /// The most recent client id. It is cached to avoid an allocation, because the next request usually has the
+    /// same id.
     client_id: Option<Arc<str>>,
 }
 
@@ -45,7 +47,7 @@ impl HeaderParser {
         let api_version = frame.try_get_i16().map_err(|_| CloseReason::Header)?;
         let correlation_id = frame.try_get_i32().map_err(|_| CloseReason::Header)?;
         let Some(&ApiRange { flexible_min, .. }) = self.apis.serving(api_key, api_version) else {
-            // The rest of a header of an unknown version is unknown, too.
+            // The layout of the remaining header is unknown for an unsupported version.
             return if api_key == API_VERSIONS && self.apis.range(API_VERSIONS).is_some() {
                 Ok(Frame::UnsupportedApiVersions { correlation_id })
             } else {
@@ -59,7 +61,8 @@ impl HeaderParser {
         Ok(Frame::Request(RequestHeader { api_key, api_version, correlation_id, client_id }, frame))
     }
 
-    /// A client id is a string with a 16-bit length, flexible header or not (KIP-482 left it alone).
+    /// Parses the client id, a nullable string with a 16-bit length even in flexible headers (KIP-482). Returns
+    /// `None` if it is malformed, and `Some(None)` if it is null.
     fn parse_client_id(&mut self, frame: &mut Bytes) -> Option<Option<Arc<str>>> {
         let length = frame.try_get_i16().ok()?;
         if length == -1 {
@@ -69,14 +72,15 @@ impl HeaderParser {
         let bytes = frame.split_to(length);
         match &self.client_id {
             Some(known) if known.as_bytes() == bytes => {}
-            // As Java does: what is not UTF-8 is replaced, not refused.
+            // As in Java, invalid UTF-8 is replaced instead of rejected.
             _ => self.client_id = Some(String::from_utf8_lossy(&bytes).into()),
         }
         Some(self.client_id.clone())
     }
 }
 
-/// Passes over tagged fields (KIP-482); none of a request header is known yet.
+/// Skips the tagged fields of a request header (KIP-482), as none is defined yet. Returns `None` if they are
+/// malformed.
 fn skip_tagged_fields(frame: &mut Bytes) -> Option<()> {
     let count = unsigned_varint(frame)?;
     for _ in 0..count {

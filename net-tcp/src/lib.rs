@@ -1,7 +1,7 @@
-//! Transport over TCP: Kafka framing and connections for clients, frames between nodes ([`peer`]).
+//! The TCP transport: Kafka framing and connections for clients, and frames between nodes ([`peer`]).
 //!
-//! The server side turns bytes into requests and replies into bytes; what a request means is the business of
-//! a [`Service`]. Nothing here knows a node, a partition or a topic.
+//! The server side turns bytes into requests and replies into bytes, and a [`Service`] interprets the requests.
+//! The server has no knowledge of nodes, partitions or topics.
 //!
 //! ```text
 //!  Listen ──accept──> Server ──spawn──> connection task ──handle(batch)──> Service
@@ -10,13 +10,13 @@
 //!                                            └──────── ReplyQueue <──────────┘
 //! ```
 //!
-//! One task owns a connection: it reads, hands every request that is already buffered to the service in one
-//! call, and answers all that is finished with one write. A stream is anything that is `AsyncRead` and
-//! `AsyncWrite` (see [`Stream`]), so that simulated networks carry clients, too.
+//! One task owns each connection. It reads from the socket, passes all buffered requests to the service in one
+//! call, and sends all completed responses in one write. A stream is any type that implements `AsyncRead` and
+//! `AsyncWrite` (see [`Stream`]), so clients can also connect over simulated networks.
 //!
-//! **This crate is internal.** `docs/stability.md` offers only [`client`] and the listeners. Its other items are public
-//! only so that Highwater's crates can reach each other, and they change without notice. So rustdoc hides them, unless
-//! `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** `docs/stability.md` guarantees only [`client`] and the listeners. The other
+//! items are public only for use by Highwater's own crates, and they change without notice. Rustdoc therefore
+//! hides them unless `RUSTDOCFLAGS` contains `--cfg internal_docs`.
 
 #![forbid(unsafe_code)]
 

@@ -1,58 +1,67 @@
-//! Every limit of the server side, in one place, with Kafka's defaults where Kafka has the limit.
+//! All resource limits and timeouts of the server, with Kafka's defaults where Kafka has the same limit.
 
 use highwater_core::config::QuotaWindow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// What one server and each of its connections may use. Durations and sizes are upper bounds.
+/// The resource limits and timeouts of a server and its connections. All durations and sizes are upper bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest request frame (`socket.request.max.bytes`).
+    /// The maximum size of a request frame (`socket.request.max.bytes`).
     pub request_bytes_max: usize,
-    /// Memory for long requests on their way in, of all connections together (`queued.max.request.bytes`); a request that is
-    /// longer comes in alone.
+    /// The total memory that all connections may reserve for incoming large requests
+    /// (`queued.max.request.bytes`). A request that exceeds it is admitted only when no other memory is
+    /// reserved.
     pub request_memory_max: u64,
-    /// How long such a request may take to come in while others wait for its memory. One that stands still is given up after a
-    /// tenth of that.
+    /// How long a large request may take to arrive while other connections are waiting for request memory. A
+    /// request that makes no progress is aborted after a tenth of this time.
     pub long_request_time_max: Duration,
-    /// Requests of one connection that may wait for their answer to be sent; beyond it nothing is read.
+    /// The maximum number of requests per connection that are waiting for their response. At the limit, the
+    /// connection stops reading.
     pub requests_in_flight_max: usize,
-    /// Bytes of finished replies of one connection that may wait for the peer to read them; beyond it no
-    /// request is handed to the service and nothing is read. One reply may exceed it alone.
+    /// The maximum size of completed but unsent responses per connection. At the limit, the connection stops
+    /// reading and dispatching requests. A single response may exceed it.
     pub reply_bytes_unsent_max: u64,
-    /// Largest buffer for pipelined small requests; a connection gets it only by filling smaller ones.
+    /// The maximum regular size of the read buffer for pipelined small requests. A connection's buffer grows to
+    /// it only by filling smaller buffers.
     pub read_buffer_bytes_max: usize,
-    /// A connection that asks nothing, or does not finish a frame it began, is closed after this time without
-    /// a byte (`connections.max.idle.ms`). A request that waits in the service keeps its connection.
+    /// How long a connection may be idle, or stall in the middle of a frame, before it is closed
+    /// (`connections.max.idle.ms`). A connection does not count as idle while the service is processing one of
+    /// its requests.
     pub idle_max: Duration,
-    /// A connection whose peer takes no byte of a waiting answer for this time is closed.
+    /// How long a client may read no bytes of a pending response before its connection is closed.
     pub write_stall_max: Duration,
-    /// How long a connection stays awake for the next request of a client that asks one thing after another without
-    /// a pause; zero for never.
+    /// How long a connection busy-polls for the next request of a client that sends each request immediately
+    /// after the previous response. Zero disables busy-polling.
     pub lockstep_wait_max: Duration,
-    /// Connections that may do so at once. Fixed when the server is made.
+    /// The maximum number of connections that may busy-poll at the same time. Fixed when the server is created.
     pub lockstep_connections_max: usize,
-    /// Connections at once; beyond it new ones wait in the listen backlog (`max.connections`).
+    /// The maximum number of open connections. At the limit, new connections wait in the listen backlog
+    /// (`max.connections`).
     pub connections_max: usize,
-    /// New connections per second; beyond it accepting waits (`max.connection.creation.rate`).
+    /// The maximum number of new connections per second. Above it, accepting is delayed
+    /// (`max.connection.creation.rate`).
     pub connections_per_second_max: usize,
-    /// Over which time that is measured (`quota.window.*`).
+    /// The window over which the connection creation rate is measured (`quota.window.*`).
     pub connection_rate_window: QuotaWindow,
-    /// Limits of single listeners, by name, beside those of all together.
+    /// Per-listener limits, by listener name. They apply in addition to the server-wide limits.
     pub listeners: BTreeMap<String, ListenerLimits>,
-    /// Connections of one address at once; beyond it new ones are dropped (`max.connections.per.ip`).
+    /// The maximum number of open connections per IP address. At the limit, new connections are dropped
+    /// (`max.connections.per.ip`).
     pub connections_per_ip_max: usize,
-    /// Exceptions to [`Limits::connections_per_ip_max`] (`max.connections.per.ip.overrides`).
+    /// Per-address overrides of [`ServerLimits::connections_per_ip_max`] (`max.connections.per.ip.overrides`).
     pub connections_per_ip_overrides: BTreeMap<IpAddr, usize>,
 }
 
-/// What one listener may have.
+/// The connection limits of a single listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenerLimits {
-    /// As [`Limits::connections_max`] (`listener.name.NAME.max.connections`).
+    /// The maximum number of open connections on this listener (`listener.name.NAME.max.connections`). See
+    /// [`ServerLimits::connections_max`].
     pub connections_max: usize,
-    /// As [`Limits::connections_per_second_max`] (`listener.name.NAME.max.connection.creation.rate`).
+    /// The maximum number of new connections per second on this listener
+    /// (`listener.name.NAME.max.connection.creation.rate`). See [`ServerLimits::connections_per_second_max`].
     pub connections_per_second_max: usize,
 }
 
@@ -62,7 +71,7 @@ impl Default for ListenerLimits {
     }
 }
 
-/// Kafka's largest number for any of these, and its default.
+/// The value of a connection limit that means "no limit". It is Kafka's maximum and default for these settings.
 pub(crate) const UNLIMITED: usize = i32::MAX as usize;
 
 impl Default for Limits {
@@ -70,7 +79,7 @@ impl Default for Limits {
         Self {
             request_bytes_max: 100 << 20,
             request_memory_max: 256 << 20,
-            // As long as clients wait for an answer, by Kafka's `request.timeout.ms`.
+            // Matches how long clients wait for a response: the default of Kafka's `request.timeout.ms`.
             long_request_time_max: Duration::from_secs(30),
             requests_in_flight_max: 256,
             reply_bytes_unsent_max: 4 << 20,
@@ -90,12 +99,12 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What this listener may have.
+    /// Returns the limits of the listener `name`. A listener without its own limits is unlimited.
     pub fn of_listener(&self, name: &str) -> ListenerLimits {
         self.listeners.get(name).copied().unwrap_or_default()
     }
 
-    /// How many connections `ip` may have at once.
+    /// Returns the maximum number of open connections for `ip`, taking overrides into account.
     pub(crate) fn connections_max_of(&self, ip: IpAddr) -> usize {
         self.connections_per_ip_overrides
             .get(&ip.to_canonical())

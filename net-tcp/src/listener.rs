@@ -1,4 +1,5 @@
-//! Where connections come from: real sockets, or whatever a simulated network makes of them.
+//! The `Listen` trait, from which a server accepts connections, and its implementation for real or simulated
+//! TCP sockets.
 
 pub use highwater_client::Stream;
 
@@ -11,26 +12,29 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::net::TcpSocket;
 use tokio::net::{TcpListener, TcpStream};
 
-/// A source of connections.
+/// A source of incoming connections for a server, such as a TCP listener.
 pub trait Listen: Send + 'static {
-    /// What a connection lives on.
+    /// The byte stream of an accepted connection.
     type Stream: Stream;
 
-    /// Waits for the next connection. Must lose none when dropped while waiting.
+    /// Waits for the next connection, and returns it with the client's address. Must be cancel safe: dropping
+    /// the future must not lose a connection.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 
-    /// Where it listens, with the port that was really given.
+    /// Returns the listening address, with the port that was actually assigned.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// What is set on the sockets of a listener.
+/// The socket options for a listener and the connections that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketOptions {
-    /// Sends small answers at once (TCP_NODELAY). Kafka always does.
+    /// Whether to set TCP_NODELAY, which sends small responses without delay. Kafka always sets it.
     pub nodelay: bool,
-    /// SO_SNDBUF (`socket.send.buffer.bytes`); `None` leaves the operating system's own tuning, as −1 does.
+    /// The value of SO_SNDBUF (`socket.send.buffer.bytes`). `None` uses the operating system's automatic
+    /// tuning, as −1 does in the setting.
     pub send_buffer_bytes: Option<usize>,
-    /// SO_RCVBUF (`socket.receive.buffer.bytes`); `None` as above.
+    /// The value of SO_RCVBUF (`socket.receive.buffer.bytes`). `None` uses the operating system's automatic
+    /// tuning, as −1 does in the setting.
     pub receive_buffer_bytes: Option<usize>,
 }
 
@@ -40,7 +44,7 @@ impl Default for SocketOptions {
     }
 }
 
-/// A TCP listener with the options for its connections.
+/// A TCP listener with the socket options for its connections.
 #[derive(Debug)]
 pub struct TcpListen {
     listener: TcpListener,
@@ -48,12 +52,13 @@ pub struct TcpListen {
 }
 
 impl TcpListen {
-    /// Listens on `addr`; port 0 takes a free one.
+    /// Binds a listener to `addr`. Port 0 selects a free port.
     pub async fn bind(addr: SocketAddr, options: SocketOptions) -> io::Result<Self> {
         Ok(Self { listener: options.listen(addr).await?, options })
     }
 
-    /// Listens on every address of the machine: on those of IPv4 alone where it has no IPv6.
+    /// Binds a listener to `port` on all IPv4 and IPv6 addresses. Falls back to IPv4 only if the machine has no
+    /// IPv6.
     pub async fn bind_all(port: u16, options: SocketOptions) -> io::Result<Self> {
         match Self::bind((Ipv6Addr::UNSPECIFIED, port).into(), options).await {
             Err(error) if lacks_ipv6(&error) => {
@@ -63,15 +68,16 @@ impl TcpListen {
         }
     }
 
-    /// Serves connections of a listener made elsewhere.
+    /// Wraps a TCP listener that is already bound.
     pub fn new(listener: TcpListener, options: SocketOptions) -> Self {
         Self { listener, options }
     }
 }
 
-/// Whether a machine without IPv6 says so: it may lack the protocol, or the address.
+/// Whether a bind error means that the machine has no IPv6, because either the protocol or the address is
+/// unavailable.
 fn lacks_ipv6(error: &io::Error) -> bool {
-    /// EAFNOSUPPORT of Linux and of BSD systems.
+    /// The OS error code EAFNOSUPPORT on Linux and on BSD systems.
     const PROTOCOL_UNSUPPORTED: [i32; 2] = [97, 47];
     error.kind() == io::ErrorKind::AddrNotAvailable
         || error.raw_os_error().is_some_and(|code| PROTOCOL_UNSUPPORTED.contains(&code))
@@ -82,9 +88,9 @@ impl Listen for TcpListen {
 
     async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, peer) = self.listener.accept().await?;
-        // A peer that is gone already shows when the connection is read.
+        // If the client has already disconnected, the first read reports it.
         let _ = stream.set_nodelay(self.options.nodelay);
-        // A listener for both protocols shows clients of IPv4 as ::ffff:10.0.0.7. Limits, logs and operators know
+        // A dual-stack listener reports IPv4 clients as ::ffff:10.0.0.7, but limits, logs and operators use
         // 10.0.0.7.
         Ok((stream, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
@@ -103,7 +109,8 @@ impl SocketOptions {
     #[cfg(not(madsim))]
     #[allow(clippy::unused_async, reason = "the simulator's sockets are bound in time")]
     async fn listen(&self, addr: SocketAddr) -> io::Result<TcpListener> {
-        /// Connections that may wait to be accepted; the system has a limit of its own.
+        /// The maximum number of connections that wait to be accepted. The operating system may impose a lower
+        /// limit.
         const BACKLOG: u32 = 1024;
         let socket = match addr {
             SocketAddr::V4(_) => TcpSocket::new_v4(),
@@ -111,7 +118,7 @@ impl SocketOptions {
         }?;
         socket.set_reuseaddr(true)?;
         if addr.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED) {
-            // Every address means those of IPv4, too, whatever net.ipv6.bindv6only says.
+            // Accept IPv4 connections too, regardless of net.ipv6.bindv6only.
             socket2::SockRef::from(&socket).set_only_v6(false)?;
         }
         self.size_buffers(&socket)?;
@@ -119,8 +126,8 @@ impl SocketOptions {
         socket.listen(BACKLOG)
     }
 
-    /// Before `listen`: a handshake tells the peer how far the window can grow (tcp(7)). Accepted sockets
-    /// have the listener's sizes.
+    /// Sets the socket's buffer sizes, which accepted sockets inherit. Must run before `listen`, because the
+    /// TCP handshake fixes how far the window can grow (tcp(7)).
     #[cfg(not(madsim))]
     fn size_buffers(&self, socket: &TcpSocket) -> io::Result<()> {
         let size = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -154,7 +161,7 @@ mod tests {
         let listening = sizes(socket2::SockRef::from(&listen.listener));
         let (accepted, _) = listen.accept().await.unwrap();
         assert!(accepted.nodelay().unwrap());
-        // Linux doubles what is asked for, for its own use.
+        // Linux doubles the requested sizes to allow for its own bookkeeping.
         assert!([(30_000, 20_000), (60_000, 40_000)].contains(&listening), "{listening:?}");
         assert_eq!(sizes(socket2::SockRef::from(&accepted)), listening);
         drop(client);

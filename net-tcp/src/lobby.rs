@@ -1,7 +1,8 @@
-//! Bounds the connections of a port whose callers have not authenticated, in such a way that real callers still get in.
+//! Limits the unauthenticated connections of a port without locking out legitimate clients.
 //!
-//! To refuse newcomers at the limit would let idle connections keep everybody out. So a newcomer takes the seat of another
-//! connection. That one is of the address with the most seats: the oldest that has sent nothing, or else the oldest of all.
+//! Rejecting new connections at the limit would let idle connections block everyone else. Instead, a new
+//! connection evicts an existing one. The victim belongs to the IP address with the most evictable connections:
+//! it is the oldest that has sent nothing, or otherwise the oldest overall.
 
 use crate::accepting::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble};
 use crate::listener::Listen;
@@ -16,27 +17,33 @@ use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// See the [module](self).
+/// Tracks a port's connections, and at the limit evicts an unauthenticated or idle one to admit a new one. See
+/// the [module](self) for the eviction order.
 #[derive(Debug)]
 pub struct Lobby {
-    /// What the log calls the port.
+    /// The name of the port in log messages.
     port: &'static str,
     seats_max: usize,
     state: Mutex<State>,
     left: Notify,
 }
 
-/// The order in which the connections of one address are evicted.
+/// The sort key for evicting the connections of one IP address: connections that have sent nothing come first,
+/// then older before newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     has_spoken: bool,
     number: u64,
 }
 
+/// Whether a tracked connection can be evicted.
+///
+/// A connection starts as `Evictable`, and becomes `Authenticated` or `Evicted`. An `Authenticated` connection
+/// returns to `Evictable` when it is marked idle. `Evicted` is final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
     Evictable(Rank),
-    /// It has authenticated.
+    /// The client has authenticated, so the connection cannot be evicted.
     Settled,
     Evicted,
 }
@@ -48,20 +55,22 @@ struct Occupant {
     waker: Option<Waker>,
 }
 
+/// The tracked connections of a port, with the indexes that select the next one to evict.
 #[derive(Debug, Default)]
 struct State {
     number_next: u64,
     occupants: BTreeMap<u64, Occupant>,
     evictable: BTreeMap<IpAddr, BTreeSet<Rank>>,
-    /// Each address of `evictable` with the number of its connections and the first of them. The last entry loses one next.
+    /// One entry per IP address in `evictable`: its number of evictable connections and its lowest rank. The
+    /// last entry identifies the next connection to evict.
     crowds: BTreeSet<(usize, Reverse<Rank>, IpAddr)>,
-    /// How many were evicted and have not closed yet.
+    /// The number of evicted connections that have not closed yet.
     leaving: usize,
     fullness: AcceptTrouble,
 }
 
 impl State {
-    /// Changes the evictable connections of an address, and keeps `crowds` in step.
+    /// Applies `update` to the set of evictable connections of `host`, and updates `eviction_order` to match.
     fn change(&mut self, host: IpAddr, change: impl FnOnce(&mut BTreeSet<Rank>)) {
         let crowd = |ranks: &BTreeSet<Rank>| Some((ranks.len(), Reverse(*ranks.first()?), host));
         let mut ranks = self.evictable.remove(&host).unwrap_or_default();
@@ -75,9 +84,9 @@ impl State {
         }
     }
 
-    /// Gives an evictable connection another standing. Any other keeps the one that it has.
+    /// Sets the status of connection `id` if it is currently evictable, and otherwise does nothing.
     fn promote(&mut self, number: u64, standing: Standing) {
-        let occupant = self.occupants.get_mut(&number).expect("a seat has its occupant until it is dropped");
+        let occupant = self.occupants.get_mut(&number).expect("a connection is tracked until its permit is dropped");
         let Standing::Evictable(before) = occupant.standing else { return };
         occupant.standing = standing;
         let host = occupant.host;
@@ -89,7 +98,8 @@ impl State {
         });
     }
 
-    /// Tells one connection to close. Returns its address.
+    /// Marks the next connection in the eviction order as evicted, and wakes its task. Returns its IP address,
+    /// or `None` if no connection is evictable.
     fn evict(&mut self) -> Option<IpAddr> {
         let (_, Reverse(Rank { number, .. }), host) = *self.crowds.last()?;
         self.promote(number, Standing::Evicted);
@@ -102,12 +112,13 @@ impl State {
 }
 
 impl Lobby {
-    /// A lobby of at most `seats_max` connections. `port` is its name in the log.
+    /// Creates a tracker that admits at most `permits_max` connections. `port` names the port in log messages.
     pub fn new(port: &'static str, seats_max: usize) -> Arc<Self> {
         Arc::new(Self { port, seats_max: seats_max.max(1), state: Mutex::default(), left: Notify::new() })
     }
 
-    /// Accepts the next connection and finds it a seat. A failed accept is logged and tried again.
+    /// Accepts the next connection from `listener` and acquires a permit for it. Logs failed accepts and
+    /// retries them after a backoff.
     pub async fn accept<L: Listen>(
         self: &Arc<Self>,
         listener: &mut L,
@@ -126,11 +137,12 @@ impl Lobby {
         }
     }
 
-    /// A seat for a connection from `host`. At the limit, this waits until another connection has closed.
+    /// Acquires a permit for a connection from `host`. At the limit, evicts a connection if possible, and waits
+    /// until one has closed.
     pub async fn admit(self: &Arc<Self>, host: IpAddr) -> Seat {
         loop {
             let mut left = pin!(self.left.notified());
-            // Registered before the look, so that a connection that leaves in between is noticed.
+            // Register before trying, so that a connection that closes in between is not missed.
             left.as_mut().enable();
             if let Some(seat) = self.try_admit(host) {
                 return seat;
@@ -143,7 +155,7 @@ impl Lobby {
         }
     }
 
-    /// A seat, if one is free.
+    /// Acquires a permit for a connection from `host`, or returns `None` at the limit.
     pub(crate) fn try_admit(self: &Arc<Self>, host: IpAddr) -> Option<Seat> {
         let host = host.to_canonical();
         let mut state = self.state.lock();
@@ -158,13 +170,14 @@ impl Lobby {
         Some(Seat { lobby: self.clone(), number })
     }
 
-    /// Tells a connection to close. Returns whether there was one that may be evicted.
+    /// Signals the next evictable connection to close, and logs a rate-limited warning. Returns `false` if no
+    /// connection is evictable.
     pub(crate) fn make_room(&self) -> bool {
         let Some(host) = self.state.lock().evict() else { return false };
         if let Some(before) = self.due_warning() {
             tracing::warn!(
                 before,
-                "there is no room for more connections at {}, so new ones replace idle or unauthenticated ones, such as \
+                "the connection limit is reached at {}, so new ones replace idle or unauthenticated ones, such as \
                  one of {host}; the limit of open files (ulimit -n) decides how many fit",
                 self.port
             );
@@ -172,19 +185,21 @@ impl Lobby {
         true
     }
 
-    /// How often the log was silent about a lack of room, if it is to speak now.
+    /// Rate-limits the warnings about a full port. Returns the number of suppressed warnings if one should be
+    /// logged now, and otherwise `None`.
     fn due_warning(&self) -> Option<u64> {
         self.state.lock().fullness.arises(Instant::now())
     }
 
-    /// How many seats are taken; `None` while an evicted connection has yet to close.
+    /// Returns the number of permits in use, or `None` while an evicted connection has not closed yet.
     pub(crate) fn occupancy(&self) -> Option<usize> {
         let state = self.state.lock();
         (state.leaving == 0).then(|| state.occupants.len())
     }
 }
 
-/// One connection's place in a [`Lobby`]. Dropping it makes room.
+/// Counts one connection against the limit of a [`PendingConnections`] until it is dropped, and reports whether
+/// the connection was evicted.
 #[derive(Debug)]
 pub struct Seat {
     lobby: Arc<Lobby>,
@@ -192,22 +207,24 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// The caller has sent something.
+    /// Records that the client has sent data, so that the silent connections of its address are evicted before
+    /// this one.
     pub(crate) fn note_speech(&self) {
         let rank = Rank { has_spoken: true, number: self.number };
         self.lobby.state.lock().promote(self.number, Standing::Evictable(rank));
     }
 
-    /// The caller has authenticated, and keeps this seat for as long as it likes.
+    /// Records that the client has authenticated, which exempts the connection from eviction.
     pub fn settle(&self) {
         self.lobby.state.lock().promote(self.number, Standing::Settled);
     }
 
-    /// A caller that had settled is idle, and may be evicted like one that has sent nothing.
+    /// Makes an authenticated connection evictable again because it is idle. It ranks like a connection that
+    /// has sent nothing.
     pub fn unsettle(&self) {
         let mut state = self.lobby.state.lock();
         let occupant =
-            state.occupants.get_mut(&self.number).expect("a seat has its occupant until it is dropped");
+            state.occupants.get_mut(&self.number).expect("a connection is tracked until its permit is dropped");
         if occupant.standing != Standing::Settled {
             return;
         }
@@ -216,15 +233,15 @@ impl Seat {
         let host = occupant.host;
         state.change(host, |ranks| _ = ranks.insert(rank));
         drop(state);
-        // A newcomer may be waiting for somebody to evict.
+        // A new connection may be waiting for an evictable one.
         self.lobby.left.notify_waiters();
     }
 
-    /// Ready once the connection has to close.
+    /// Returns `Ready` once the connection has been evicted and must close.
     pub(crate) fn poll_evicted(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.lobby.state.lock();
         let occupant =
-            state.occupants.get_mut(&self.number).expect("a seat has its occupant until it is dropped");
+            state.occupants.get_mut(&self.number).expect("a connection is tracked until its permit is dropped");
         if occupant.standing == Standing::Evicted {
             return Poll::Ready(());
         }
@@ -232,7 +249,8 @@ impl Seat {
         Poll::Pending
     }
 
-    /// Runs the work of the connection, which begins by reading from it. `None` if the connection was evicted first.
+    /// Runs `work` to completion, or returns `None` if the connection is evicted first. `work` must start by
+    /// reading from the connection, because its second poll is taken as a sign that the client sent data.
     pub async fn attend<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         let mut polls = 0_u8;
@@ -241,7 +259,7 @@ impl Seat {
                 return Poll::Ready(None);
             }
             polls = polls.saturating_add(1);
-            // The first poll waits for the socket, so bytes have caused the second.
+            // The first poll waits for the socket, so the second poll means that bytes have arrived.
             if polls == 2 {
                 self.note_speech();
             }

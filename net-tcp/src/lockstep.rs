@@ -1,27 +1,33 @@
-//! Clients that ask one thing at a time and at once again: for them the task stays awake for a moment.
+//! Detects lockstep clients, which send one small request at a time, immediately after the previous response.
+//! Their connections briefly busy-poll instead of parking.
 //!
-//! Falling asleep and being woken costs more than a small request. So a connection whose last requests each came
-//! within [`QUICK`] of the answer before is polled again, instead of parked, for at most the limit's time. It is
-//! not a loop: the runtime runs other tasks in between and looks for events of all sockets. A client that was waited
-//! for in vain must show itself quick for twice as long before that happens again, and only a few connections of a
-//! server do it at once: an idle server sleeps, and a busy one has better things to do. Large requests and answers do
-//! not count, as their price is not in the waking.
+//! Parking and waking a task costs more than a small request. So a connection whose recent requests each
+//! arrived within [`QUICK_REQUEST_GAP`] of the previous response is polled again, for at most
+//! `lockstep_wait_max`. It does not block the worker: the runtime runs other tasks and checks all sockets in
+//! between.
+//!
+//! After a busy-poll times out, the client needs twice as many quick requests to enable it again. Only a few
+//! connections per server may busy-poll at once, so an idle server sleeps and a busy one does useful work.
+//! Large requests and responses do not qualify, because waking is a small part of their cost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A request within this time of the answer before it is quick: it includes being woken twice.
+/// The maximum gap between a response and the next request for that request to count as quick. It allows for
+/// two wake-ups.
 const QUICK: Duration = Duration::from_micros(150);
-/// Larger requests and answers are not worth waking early for.
+/// The maximum size of a request or response that qualifies for busy-polling. Larger ones gain too little from
+/// it.
 pub(crate) const SMALL_BYTES: usize = 4 << 10;
-/// Quick requests in a row before a connection is waited for.
+/// The minimum number of consecutive quick requests before a connection busy-polls.
 const STREAK_MIN: u32 = 8;
-/// The most that waiting in vain raises it to.
+/// The upper bound on the required number of consecutive quick requests, which doubles whenever a busy-poll
+/// times out.
 const STREAK_MAX: u32 = 8 << 10;
 
-/// How many connections of a server may be waited for at once.
+/// Limits how many connections of a server may busy-poll at the same time.
 #[derive(Debug)]
 pub(crate) struct Places {
     taken: AtomicUsize,
@@ -40,7 +46,7 @@ impl Places {
     }
 }
 
-/// One of [`Places`], free again when dropped.
+/// Allows one connection to busy-poll. Returns to its [`BusyPollPermits`] when dropped.
 #[derive(Debug)]
 struct Place(Arc<Places>);
 
@@ -50,7 +56,7 @@ impl Drop for Place {
     }
 }
 
-/// How quickly one client asks again, and whether it is waited for.
+/// Tracks how quickly one client sends its next request, and decides whether its connection should busy-poll.
 #[derive(Debug)]
 pub(crate) struct Lockstep {
     places: Arc<Places>,
@@ -61,23 +67,28 @@ pub(crate) struct Lockstep {
     place: Option<Place>,
 }
 
+/// A connection's position in the cycle of one small request and its response.
+///
+/// A single small request moves any phase to `RequestReceived`, which becomes `ResponseSent` once the
+/// connection is idle. Pipelined requests or a large message reset the phase to `Inactive`.
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    /// Something else than one small request after another goes on.
+    /// The client is not sending single small requests, so busy-polling does not apply.
     None,
-    /// The client has asked.
+    /// The server is handling a single small request.
     Ours,
-    /// It has its answer since then.
+    /// The response was sent at this instant, and the server is waiting for the client's next request.
     Theirs(Instant),
 }
 
 impl Lockstep {
-    /// Waits for up to `wait_max`; zero for never.
+    /// Creates a detector that busy-polls for at most `wait_max` per request. Zero disables busy-polling.
     pub(crate) const fn new(places: Arc<Places>, wait_max: Duration) -> Self {
         Self { places, wait_max, turn: Phase::None, streak: 0, streak_min: STREAK_MIN, place: None }
     }
 
-    /// So many requests were handed over at once, the first of which has so many bytes.
+    /// Records that a batch of `requests` requests is being dispatched, the first of which has a body of
+    /// `first_bytes` bytes.
     pub(crate) fn asked(&mut self, requests: usize, first_bytes: usize) {
         if requests == 1 && first_bytes <= SMALL_BYTES {
             self.turn = Phase::Ours;
@@ -86,12 +97,12 @@ impl Lockstep {
         }
     }
 
-    /// Whether the client has just asked one small thing, and has no answer yet.
+    /// Whether the client has sent exactly one small request and is waiting for the response.
     pub(crate) const fn is_asked(&self) -> bool {
         matches!(self.turn, Phase::Ours)
     }
 
-    /// So many bytes of answers were written.
+    /// Records that `bytes` bytes of responses were written. A large write resets the detection.
     pub(crate) fn wrote(&mut self, bytes: u64) {
         if bytes > SMALL_BYTES as u64 {
             self.disturbed();
@@ -104,7 +115,7 @@ impl Lockstep {
         self.place = None;
     }
 
-    /// Bytes came.
+    /// Records that request bytes arrived at `now`, and extends or resets the streak of quick requests.
     pub(crate) fn received(&mut self, now: Instant) {
         if let Phase::Theirs(since) = self.turn {
             let is_quick = now.saturating_duration_since(since) <= QUICK;
@@ -116,7 +127,8 @@ impl Lockstep {
         self.place = None;
     }
 
-    /// Called when there is nothing to do: whether to stay awake, as the next request may be there in a moment.
+    /// Returns whether the idle connection should busy-poll, because its next request is likely to arrive in a
+    /// moment. Acquires a permit if so, and doubles the required streak when a busy-poll times out.
     pub(crate) fn stays_awake(&mut self, now: Instant) -> bool {
         let since = match self.turn {
             Phase::None => return false,
@@ -155,7 +167,8 @@ mod tests {
             Self { lockstep: Lockstep::new(places.clone(), WAIT), now: Instant::now() }
         }
 
-        /// Asks `times` times, each so long after the answer; whether it was waited for after the last answer.
+        /// Simulates `times` requests, each `micros_after` microseconds after the previous response. Returns
+        /// whether the connection busy-polls after the last response.
         fn asks(&mut self, times: u32, micros_after: u64) -> bool {
             let mut is_waited_for = false;
             for _ in 0..times {
@@ -173,10 +186,10 @@ mod tests {
     #[test]
     fn a_client_that_asks_again_at_once_is_waited_for() {
         let mut client = Client::new(&Arc::new(Places::new(1)));
-        assert!(!client.asks(STREAK_MIN, 20), "not before it has shown itself quick");
+        assert!(!client.asks(STREAK_MIN, 20), "the streak is still too short");
         assert!(client.asks(1, 20));
         assert!(client.asks(100, 20));
-        assert!(!client.asks(1, 1000), "not after it took its time");
+        assert!(!client.asks(1, 1000), "a slow request resets the streak");
     }
 
     #[test]
@@ -184,8 +197,8 @@ mod tests {
         let mut client = Client::new(&Arc::new(Places::new(1)));
         client.asks(STREAK_MIN + 1, 20);
         client.now += WAIT;
-        assert!(!client.lockstep.stays_awake(client.now), "the time is over");
-        assert!(!client.asks(2 * STREAK_MIN, 120), "twice the streak is wanted now");
+        assert!(!client.lockstep.stays_awake(client.now), "the busy-poll has timed out");
+        assert!(!client.asks(2 * STREAK_MIN, 120), "the required streak has doubled");
         assert!(client.asks(1, 120));
     }
 
@@ -194,7 +207,7 @@ mod tests {
         let places = Arc::new(Places::new(1));
         let (mut first, mut second) = (Client::new(&places), Client::new(&places));
         assert!(first.asks(STREAK_MIN + 1, 20));
-        assert!(!second.asks(STREAK_MIN + 1, 20), "the one place is taken");
+        assert!(!second.asks(STREAK_MIN + 1, 20), "the only permit is in use");
         drop(first);
         assert!(second.asks(1, 20));
         assert!(!Client::new(&Arc::new(Places::new(0))).asks(STREAK_MIN + 1, 20));

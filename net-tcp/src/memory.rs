@@ -1,13 +1,13 @@
-//! Memory for long requests that are on their way in, of all connections of a server together (`queued.max.request.bytes`).
+//! The server-wide memory budget for large incoming requests (`queued.max.request.bytes`).
 //!
-//! A request of up to [`FREE_BYTES`] costs no more than its connection does. Whoever sends a longer one claims all of its length
-//! before more of it is read, so that whatever was begun can be finished: many halves that wait for each other would wait for
-//! ever. The claim is given back when the last slice of the request's memory is gone. Those who find no room wait, and read
-//! nothing meanwhile.
+//! A request of up to [`FREE_BYTES`] needs no reservation. For a longer one, the connection reserves the full
+//! length before it reads more, so that every started request can complete; otherwise many partial requests
+//! could deadlock waiting for each other. The reservation is released when the last slice of the request's
+//! buffer is dropped. A connection that cannot reserve waits, and reads nothing while it waits.
 //!
-//! Whoever has waited longest and whoever came last have their turns in alternation: so nobody waits for ever, and a client that
-//! sends all of its request at once is not kept behind thousands that stopped in the middle of theirs. Those lose their claims
-//! while others wait ([`crate::frame`]).
+//! The oldest and the newest waiter are served alternately. No waiter starves, and a client that sends its
+//! request at once does not queue after thousands that stalled in the middle of theirs. Stalled connections
+//! lose their reservations while others are waiting ([`crate::frame`]).
 
 use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -17,28 +17,31 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What each connection may hold without a claim.
+/// The read buffer size that each connection may use without a memory reservation.
 pub(crate) const FREE_BYTES: usize = 128 << 10;
-/// Memory that is only good to have is given while no more than this part of all is claimed.
+/// Optional reservations are granted only while the total reserved memory stays within the budget divided by
+/// this value.
 const SPARE_PART: u64 = 8;
-/// How long nothing more is said of a lack of memory that goes on.
+/// The minimum interval between two warnings that request memory is exhausted.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// The account of a server.
+/// A server's memory budget for large incoming requests, from which its connections reserve.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
     books: Mutex<Books>,
-    /// Somebody waits. Kept outside of the lock for those who only ask.
+    /// Whether any connection is waiting for memory. Stored outside the lock so that readers need not acquire
+    /// it.
     is_short: AtomicBool,
 }
 
+/// The mutable state of `RequestMemory`: the limit, the reserved bytes and the wait queue.
 #[derive(Debug)]
 struct Books {
     bytes_max: u64,
     claimed: u64,
-    /// In the order in which they came.
+    /// The connections that are waiting for memory, in arrival order.
     waiting: VecDeque<Waiting>,
-    /// Whether it is the turn of whoever came last.
+    /// Whether the newest waiter is served next. Otherwise the oldest is.
     is_newest_next: bool,
     ticket_next: u64,
     said: Option<Instant>,
@@ -52,18 +55,20 @@ struct Waiting {
 }
 
 impl Books {
-    /// A request longer than all there may be comes in alone.
+    /// Whether `bytes` more can be reserved. A request larger than the entire budget is admitted when nothing
+    /// else is reserved.
     fn have_room(&self, bytes: u64) -> bool {
         self.claimed == 0 || self.claimed.saturating_add(bytes) <= self.bytes_max
     }
 
-    /// Whoever is to be woken now.
+    /// Returns the waker of the waiter that is served next, if its reservation fits now.
     fn next(&self) -> Option<Waker> {
         let next = if self.is_newest_next { self.waiting.back() } else { self.waiting.front() };
         next.filter(|next| self.have_room(next.bytes)).map(|next| next.waker.clone())
     }
 
-    /// Whether it is the turn of the one at this place, or of somebody who comes just now.
+    /// Whether the waiter at `index` in the queue is served next. `None` means a connection that has not joined
+    /// the queue yet.
     fn is_next(&self, at: Option<usize>) -> bool {
         match (at, self.is_newest_next) {
             (Some(at), true) => at + 1 == self.waiting.len(),
@@ -73,14 +78,14 @@ impl Books {
     }
 }
 
-/// So many bytes that are claimed. Given back when dropped.
+/// A number of bytes reserved from a server's request memory. Dropping the reservation releases them.
 #[derive(Debug)]
 pub(crate) struct Claim {
     memory: Arc<RequestMemory>,
     bytes: u64,
 }
 
-/// A place in the queue, left when dropped.
+/// A connection's entry in the wait queue for request memory. Dropping it leaves the queue.
 #[derive(Debug)]
 pub(crate) struct Place {
     memory: Arc<RequestMemory>,
@@ -100,7 +105,8 @@ impl RequestMemory {
         Self { books: Mutex::new(books), is_short: AtomicBool::new(false) }
     }
 
-    /// Gives the books back after a change, and wakes whoever may go on.
+    /// Releases the lock after a change to the budget, updates `has_waiters`, and wakes the next waiter if its
+    /// reservation fits.
     fn settle(&self, books: MutexGuard<'_, Books>) {
         self.is_short.store(!books.waiting.is_empty(), Relaxed);
         let next = books.next();
@@ -110,19 +116,21 @@ impl RequestMemory {
         }
     }
 
-    /// Changes how much there may be.
+    /// Sets the size of the memory budget.
     pub(crate) fn resize(&self, bytes_max: u64) {
         let mut books = self.books.lock();
         books.bytes_max = bytes_max;
         self.settle(books);
     }
 
-    /// Whether somebody waits for memory: what is not needed is to be given back.
+    /// Whether any connection is waiting for memory, in which case connections should release memory that they
+    /// do not need.
     pub(crate) fn is_short(&self) -> bool {
         self.is_short.load(Relaxed)
     }
 
-    /// Claims so many bytes if nobody has to wait for that.
+    /// Reserves `bytes` without waiting. Returns `None` if they do not fit or other connections are already
+    /// waiting.
     pub(crate) fn try_claim(self: &Arc<Self>, bytes: u64) -> Option<Claim> {
         let mut books = self.books.lock();
         let is_free = books.waiting.is_empty() && books.have_room(bytes);
@@ -132,7 +140,8 @@ impl RequestMemory {
         })
     }
 
-    /// Claims memory that is only good to have. Such claims leave most of it to long requests, which need it.
+    /// Reserves `bytes` for an optional buffer, without waiting. Succeeds only while most of the budget remains
+    /// free for large requests, which cannot do without it.
     pub(crate) fn try_claim_spare(self: &Arc<Self>, bytes: u64) -> Option<Claim> {
         let mut books = self.books.lock();
         let is_spare =
@@ -143,7 +152,8 @@ impl RequestMemory {
         })
     }
 
-    /// Claims so many bytes when it is this connection's turn, for which it waits at `place`.
+    /// Reserves `bytes` once they fit and this connection is next in the queue. While the result is `Pending`,
+    /// `wait_ticket` holds the connection's queue entry.
     pub(crate) fn poll_claim(
         self: &Arc<Self>,
         cx: &Context<'_>,
@@ -183,14 +193,14 @@ impl RequestMemory {
             books.said = Some(now);
             tracing::warn!(
                 claimed_bytes = books.claimed,
-                "long requests wait until others are done: queued.max.request.bytes allows no more at once"
+                "large requests are waiting for memory: queued.max.request.bytes is exhausted"
             );
         }
     }
 }
 
 impl Claim {
-    /// Whether it is enough for so many bytes.
+    /// Whether this reservation is at least `bytes` large.
     pub(crate) const fn covers(&self, bytes: u64) -> bool {
         bytes <= self.bytes
     }
@@ -254,18 +264,18 @@ mod tests {
     fn who_finds_no_room_waits_its_turn() {
         let memory = Arc::new(RequestMemory::new(100));
         let [mut a, mut b, mut c, mut d] = [(); 4].map(|()| Connection::new());
-        let first = a.claims(&memory, 60).expect("there is room");
+        let first = a.claims(&memory, 60).expect("the budget has capacity");
         assert!(b.claims(&memory, 50).is_none() && memory.is_short());
-        assert!(c.claims(&memory, 10).is_none(), "nobody overtakes who has waited longest");
-        assert!(memory.try_claim(10).is_none(), "nor does who could do without");
+        assert!(c.claims(&memory, 10).is_none(), "a later request does not overtake the oldest waiter");
+        assert!(memory.try_claim(10).is_none(), "nor does a non-waiting reservation");
         assert!(d.claims(&memory, 10).is_none());
         drop(first);
         assert!(b.is_woken() && !c.is_woken() && !d.is_woken());
-        let second = b.claims(&memory, 50).expect("its turn");
-        assert!(d.is_woken() && !c.is_woken(), "whoever came last is next");
+        let second = b.claims(&memory, 50).expect("the oldest waiter is served");
+        assert!(d.is_woken() && !c.is_woken(), "the newest waiter is next");
         d.place = None;
-        assert!(c.is_woken(), "it has left, and is not waited for");
-        let third = c.claims(&memory, 10).expect("its turn");
+        assert!(c.is_woken(), "a cancelled waiter is skipped");
+        let third = c.claims(&memory, 10).expect("the remaining waiter is served");
         assert!(!memory.is_short());
         drop((second, third));
         assert_eq!(memory.books.lock().claimed, 0);
@@ -280,7 +290,7 @@ mod tests {
         let mut turns = Vec::new();
         for _ in 0..6 {
             drop(held.take());
-            let next = waiting.iter().position(Connection::is_woken).expect("somebody is next");
+            let next = waiting.iter().position(Connection::is_woken).expect("a waiter is woken");
             held = waiting[next].claims(&memory, 1);
             assert!(held.is_some());
             turns.push(next);
@@ -292,7 +302,7 @@ mod tests {
         assert!(waiting[3].is_woken());
         held = waiting[3].claims(&memory, 1);
         drop(held);
-        assert!(new.is_woken(), "a hundred before it do not matter");
+        assert!(new.is_woken(), "the newest waiter overtakes the long queue");
     }
 
     #[test]
@@ -302,7 +312,7 @@ mod tests {
         let small = a.claims(&memory, 1).unwrap();
         assert!(b.claims(&memory, 1000).is_none());
         drop(small);
-        let large = b.claims(&memory, 1000).expect("it is alone");
+        let large = b.claims(&memory, 1000).expect("nothing else is reserved");
         assert!(a.claims(&memory, 1).is_none());
         drop(large);
         assert!(a.is_woken() && a.claims(&memory, 1).is_some());

@@ -1,30 +1,33 @@
-//! Requests of one connection take effect in their order, though many of them are under way at once.
+//! Makes the requests of one connection take effect in order, although many of them are in flight at once.
 //!
-//! A request that changes something may be answered late: the controller is asked, or replicas are waited for. Whoever asks
-//! behind it for what it changed must not be answered from before the change. So it holds back what follows it, as far as
-//! its [`HoldsBack`] says; a run of produce requests is under way together nevertheless, and a fetch that waits for
-//! records holds back nobody.
+//! A mutating request may complete late, because it waits for the controller or for replicas. A later request
+//! must not observe the state from before that mutation. So a mutating request blocks later requests as its
+//! [`RequestBarrier`] specifies. Consecutive produce requests still run concurrently, and a fetch that waits
+//! for records blocks nothing.
 
 use crate::reply::{ReplyQueue, Slot};
 
-/// Who behind a request waits until it is answered.
+/// Specifies which later requests on the same connection must wait until a request has its reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HoldsBack {
-    /// It changes nothing, or whoever serves it keeps the order.
+    /// No later request waits. The request changes nothing, or its handler preserves the order itself.
     #[default]
     Nobody,
-    /// Requests of the same API take effect in their order anyway; all others wait.
+    /// Later requests of other APIs wait. Requests of the same API proceed, because they take effect in order
+    /// anyway.
     OtherApis,
-    /// Every request waits.
+    /// All later requests on the connection wait.
     Everybody,
 }
 
-/// The changes that are under way on a connection: one, or a run of requests of one API.
+/// Delays a connection's requests until the earlier mutating requests that block them have their replies.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     changes: Option<Changes>,
 }
 
+/// The mutating requests in flight on a connection: a single request, or consecutive requests of one API in the
+/// slots `first..=last`.
 #[derive(Debug)]
 struct Changes {
     api_key: i16,
@@ -34,7 +37,8 @@ struct Changes {
 }
 
 impl Order {
-    /// Whether the next request may begin. If not, the queue wakes the connection once it may.
+    /// Whether the next request, with `api_key`, may start. If not, the reply queue wakes the connection once
+    /// it may.
     pub(crate) fn lets(&mut self, api_key: i16, replies: &ReplyQueue) -> bool {
         let Some(changes) = &self.changes else { return true };
         if changes.holds_back == HoldsBack::OtherApis && changes.api_key == api_key {
@@ -47,7 +51,7 @@ impl Order {
         are_answered
     }
 
-    /// Notes a request that begins, which [`Order::lets`] has let.
+    /// Records that a request has started. [`RequestSequencer::can_start`] must have allowed it.
     pub(crate) fn begin(&mut self, api_key: i16, slot: Slot, holds_back: HoldsBack) {
         match &mut self.changes {
             _ if holds_back == HoldsBack::Nobody => {}

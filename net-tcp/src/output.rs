@@ -1,9 +1,9 @@
-//! From finished answers to the socket: small pieces gathered, large ones by reference, files read as the socket
-//! takes them.
+//! Writes completed responses to the socket. Small parts are coalesced, large parts are written by reference,
+//! and files are read only as fast as the socket accepts data.
 //!
-//! Answers wait in `sources`. A stage is what one write can carry: small pieces and file contents copied side by
-//! side into one buffer, large pieces as they are. A stage is filled only when the one before is gone, so that a
-//! slow peer holds at most one buffer, whatever was promised to it.
+//! Responses wait in `queued`. The *stage* holds the data for one write: small parts and file contents copied
+//! into one buffer, and large parts by reference. The stage is refilled only after it has been fully written,
+//! so a slow client occupies at most one buffer, however large its responses are.
 
 use crate::close::CloseReason;
 use crate::connection::{TURN_BYTES_MAX, step_back};
@@ -17,18 +17,20 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// Pieces up to this size are copied next to each other: cheaper than one more entry in a vectored write.
+/// Response parts up to this size are copied into the write buffer, which is cheaper than an extra entry in a
+/// vectored write.
 const COPIED_BYTES_MAX: usize = 4 << 10;
-/// The buffer a connection may keep for itself.
+/// The maximum size of a connection's private write buffer. Larger buffers come from the pool.
 const SMALL_BUFFER_BYTES: usize = 16 << 10;
-/// A pooled buffer, and so the largest piece that is read from a file at once.
+/// The size of a pooled write buffer, and therefore the most that is read from a file at once.
 const LARGE_BUFFER_BYTES: usize = 256 << 10;
-/// Entries of one vectored write.
+/// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 32;
-/// Smallest rest of a file that is worth a system call of its own where the stream can send files.
+/// The minimum remaining size of a file part for which a separate sendfile call pays off, if the stream
+/// supports it.
 const SENT_FILE_BYTES_MIN: u64 = 64 << 10;
 
-/// Large buffers in use by connections that are writing, shared so that idle connections hold none.
+/// A pool of large write buffers. Connections borrow them only while writing, so idle connections hold none.
 #[derive(Debug)]
 pub(crate) struct BufferPool {
     free: Mutex<Vec<Vec<u8>>>,
@@ -53,30 +55,31 @@ impl BufferPool {
     }
 }
 
-/// What is still to be staged.
+/// A part of a response that is queued and has not been staged for writing yet.
 enum Source {
     Length(i32),
     Bytes(Bytes),
     File { part: Arc<dyn FilePart>, pos: u64 },
 }
 
-/// What is staged and not yet written, in order.
+/// A part of a response that is staged for the next write to the socket.
 enum Segment {
-    /// A range of the buffer.
+    /// The byte range `from..to` of the connection's write buffer.
     Buffered { from: usize, to: usize },
-    /// Bytes by reference.
+    /// A large response part that is written by reference, without a copy.
     Shared(Bytes),
-    /// The rest of a file that the stream sends by itself; always alone in its stage.
+    /// The remainder of a file part from `pos`, which the stream sends with sendfile. It is always the only
+    /// segment in the stage.
     File { part: Arc<dyn FilePart>, pos: u64 },
 }
 
-/// A connection's answers on their way out.
+/// Queues a connection's completed responses and writes them to its stream.
 pub(crate) struct Output {
     sources: VecDeque<Source>,
     stage: VecDeque<Segment>,
     buffer: Vec<u8>,
     buffered: usize,
-    /// Bytes in sources and stage.
+    /// The total number of unwritten bytes, both queued and staged.
     bytes: u64,
     dirty: bool,
     pool: Arc<BufferPool>,
@@ -95,7 +98,8 @@ impl Output {
         }
     }
 
-    /// Queues a frame. False, with nothing queued, if it is too long for one.
+    /// Queues a response frame of `len` bytes, and prepends its length prefix. Returns `false` and queues
+    /// nothing if `len` exceeds the maximum frame length.
     #[must_use]
     pub(crate) fn push_frame(&mut self, head: Bytes, parts: Vec<ReplyPart>, len: u64) -> bool {
         let Ok(length) = i32::try_from(len) else { return false };
@@ -109,17 +113,17 @@ impl Output {
         true
     }
 
-    /// Whether everything queued has reached the stream.
+    /// Whether all queued responses have been written and flushed.
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes == 0 && !self.dirty
     }
 
-    /// Bytes of buffer held.
+    /// Returns the size in bytes of the write buffer that is currently allocated.
     pub(crate) fn capacity(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Gives the memory of an empty output back.
+    /// Frees the write buffer and the queues' capacity, unless bytes remain to be written.
     pub(crate) fn release(&mut self) {
         if self.bytes == 0 {
             self.return_buffer();
@@ -129,8 +133,8 @@ impl Output {
         }
     }
 
-    /// Writes until all is written and flushed, the stream takes no more, or others are to have their turn. `wrote` counts
-    /// what it took.
+    /// Writes until all responses are written and flushed, the stream would block, or the task must yield to
+    /// others. Adds the number of bytes written to `written`.
     pub(crate) fn poll_write<S: Stream>(
         &mut self,
         cx: &mut Context<'_>,
@@ -142,8 +146,8 @@ impl Output {
                 ready!(self.poll_fill_stage(cx, stream)).map_err(|e| CloseReason::FilePart(e.kind()))?;
             }
             if self.stage.is_empty() {
-                // Only empty pieces were left.
-                assert_eq!(self.bytes, 0, "bytes are promised that no piece holds");
+                // Only empty parts remained.
+                assert_eq!(self.bytes, 0, "the unwritten byte count exceeds the queued parts");
                 break;
             }
             let n = ready!(self.poll_write_stage(cx, stream)).map_err(|e| CloseReason::Io(e.kind()))?;
@@ -213,7 +217,8 @@ impl Output {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads from the file in front into what is left of the buffer; true if the stage is full then.
+    /// Reads from the file part at the front of the queue into the free space of the write buffer. Returns
+    /// `true` if nothing more can be staged before the next write.
     fn poll_read_file(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.buffer.len() < LARGE_BUFFER_BYTES {
             self.enlarge_buffer();
@@ -227,13 +232,13 @@ impl Output {
             return Poll::Ready(Ok(true));
         }
         match part.poll_read_at(cx, *pos, &mut self.buffer[self.buffered..][..piece]) {
-            // What is staged already can go while the file is brought in.
+            // Write the data that is already staged while the file is being loaded.
             Poll::Pending if !self.stage.is_empty() => Poll::Ready(Ok(true)),
             Poll::Pending => Poll::Pending,
             Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
             Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             Poll::Ready(Ok(n)) => {
-                assert!(n <= piece, "a file part read more than was asked for");
+                assert!(n <= piece, "a file part read more bytes than requested");
                 *pos += n as u64;
                 self.note_buffered(n);
                 Poll::Ready(Ok(false))
@@ -241,7 +246,8 @@ impl Output {
         }
     }
 
-    /// Stages a small piece by copying; false if the buffer has no room for it in this stage.
+    /// Stages a small response part by copying it into the write buffer. Returns `false` if it does not fit in
+    /// the current stage.
     fn copy_in(&mut self, piece: &[u8]) -> bool {
         let needed = self.buffered + piece.len();
         if needed > self.buffer.len() {
@@ -259,14 +265,14 @@ impl Output {
         true
     }
 
-    /// Changes to a pooled buffer.
+    /// Replaces the connection's private write buffer with a large one from the pool, preserving its contents.
     fn enlarge_buffer(&mut self) {
         let mut large = self.pool.take();
         large[..self.buffered].copy_from_slice(&self.buffer[..self.buffered]);
         self.buffer = large;
     }
 
-    /// Gives a pooled buffer back.
+    /// Returns the write buffer to the pool if it came from there, and marks the buffer as empty.
     fn return_buffer(&mut self) {
         if self.buffer.len() == LARGE_BUFFER_BYTES {
             self.pool.give_back(std::mem::take(&mut self.buffer));
@@ -274,7 +280,7 @@ impl Output {
         self.buffered = 0;
     }
 
-    /// Puts the next `n` bytes of the buffer into the stage.
+    /// Appends the next `n` bytes of the write buffer to the stage.
     fn note_buffered(&mut self, n: usize) {
         let from = self.buffered;
         self.buffered += n;
@@ -306,7 +312,7 @@ impl Output {
         }
     }
 
-    /// Whether a file that the stream sends by itself follows what is staged.
+    /// Whether the next queued part is a file that will be sent with sendfile.
     fn is_sent_file_next<S: Stream>(&self, stream: &S) -> bool {
         matches!(self.sources.front(), Some(Source::File { part, pos }) if is_sent(stream, &**part, *pos))
     }
@@ -319,9 +325,9 @@ impl Output {
         }
     }
 
-    /// Takes `n` written bytes off the stage.
+    /// Removes `n` written bytes from the front of the stage.
     fn advance(&mut self, mut n: usize) {
-        assert!(n as u64 <= self.bytes, "a stream took more than it was given");
+        assert!(n as u64 <= self.bytes, "the stream reported more bytes written than were offered");
         self.bytes -= n as u64;
         while n > 0 {
             let segment = self.stage.front_mut().expect("no more was written than was staged");
@@ -351,7 +357,7 @@ impl Output {
     }
 }
 
-/// Whether the stream is to send the rest of a file by itself.
+/// Whether to send the remainder of a file part with sendfile instead of copying it through the write buffer.
 fn is_sent<S: Stream>(stream: &S, part: &dyn FilePart, pos: u64) -> bool {
     part.len() - pos >= SENT_FILE_BYTES_MIN && stream.sends_files(part)
 }

@@ -1,4 +1,5 @@
-//! Answers, and the queue that brings them from anywhere into the order of their requests.
+//! Replies to requests, and the per-connection queue that accepts them from any thread in any order and
+//! releases them in request order.
 
 use crate::close::CloseReason;
 use crate::courtesy::{Courtesy, WokenConnection};
@@ -14,16 +15,18 @@ use std::task::Waker;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A request's place in its connection's order, from 0. With the [`ReplyQueue`] it names one answer.
+/// A request's position in its connection's response order, counted from 0. It identifies the request when a
+/// reply is submitted to the [`ReplyQueue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(pub u64);
 
-/// What becomes of one request.
+/// A service's result for one request: a response to send, no response, or an instruction to close the
+/// connection.
 #[derive(Debug)]
 pub struct Reply {
     pub(crate) kind: ReplyKind,
     pub(crate) throttle: Option<Duration>,
-    /// Why the connection ends behind this answer.
+    /// If set, the connection closes for this reason after the response has been sent.
     pub(crate) last: Option<Box<CloseReason>>,
 }
 
@@ -35,32 +38,33 @@ pub(crate) enum ReplyKind {
 }
 
 impl Reply {
-    /// An answer all in memory: response header and body, without the length.
+    /// Creates a reply from an in-memory response: its header and body, without the length prefix.
     pub fn new(head: impl Into<Bytes>) -> Self {
         Self::with_parts(head, Vec::new())
     }
 
-    /// An answer of `head` (response header and the body's beginning, without the length) and what follows it.
+    /// Creates a reply whose response consists of `head` followed by `parts`. `head` holds the response header
+    /// and the start of the body, without the length prefix.
     pub fn with_parts(head: impl Into<Bytes>, parts: Vec<ReplyPart>) -> Self {
         let head = head.into();
         let len = parts.iter().fold(head.len() as u64, |sum, part| sum.saturating_add(part.size()));
         Self { kind: ReplyKind::Send { head, parts, len }, throttle: None, last: None }
     }
 
-    /// As [`Reply::with_parts`] for a frame as the protocol crate writes it, its 4-byte length first. The length is
-    /// dropped and made anew.
+    /// Like [`Reply::with_parts`], but `head` starts with a 4-byte length prefix, as the protocol crate encodes
+    /// it. The prefix is dropped and recomputed on write.
     pub fn framed(mut head: Bytes, parts: Vec<ReplyPart>) -> Self {
         head.advance(head.len().min(4));
         Self::with_parts(head, parts)
     }
 
-    /// No answer, as for a produce without acks. The slot is done nevertheless.
+    /// Creates a reply that completes its request without sending a response, as for a produce with `acks=0`.
     pub fn none() -> Self {
         Self { kind: ReplyKind::None, throttle: None, last: None }
     }
 
-    /// Ends the connection when this request's turn comes, with the answers before it sent: what Kafka does
-    /// with a body that does not parse, and with a failed produce without acks.
+    /// Creates a reply that closes the connection after the responses to all earlier requests have been sent.
+    /// Kafka does the same for a malformed request body and for a failed produce with `acks=0`.
     pub fn close(why: impl Into<Cow<'static, str>>) -> Self {
         Self::close_for(CloseReason::Service(why.into()))
     }
@@ -69,21 +73,21 @@ impl Reply {
         Self { kind: ReplyKind::Close(reason), throttle: None, last: None }
     }
 
-    /// Sends the answer at once and reads nothing more from the connection for `time` (KIP-219). The answer
-    /// must carry the time itself, as `throttle_time_ms`.
+    /// Throttles the client: the response is sent immediately, and the connection then stops reading for `time`
+    /// (KIP-219). The caller must also set `throttle_time_ms` in the response.
     #[must_use]
     pub fn throttled(mut self, time: Duration) -> Self {
         self.throttle = (!time.is_zero()).then_some(time);
         self
     }
 
-    /// Sends the answer, and then ends the connection.
+    /// Makes the connection close after this reply's response has been sent.
     #[must_use]
     pub fn then_close(self, why: impl Into<Cow<'static, str>>) -> Self {
         Self { last: Some(Box::new(CloseReason::Service(why.into()))), ..self }
     }
 
-    /// The bytes of the answer without its length prefix.
+    /// Returns the size of the response in bytes, excluding the length prefix.
     pub fn len(&self) -> u64 {
         match &self.kind {
             ReplyKind::Send { len, .. } => *len,
@@ -91,12 +95,12 @@ impl Reply {
         }
     }
 
-    /// Whether there is nothing to send.
+    /// Whether the reply has no response bytes to send.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The bytes of the answer with its length prefix.
+    /// Returns the size of the response in bytes, including the length prefix, or 0 if there is no response.
     pub(crate) fn frame_bytes(&self) -> u64 {
         match &self.kind {
             ReplyKind::Send { len, .. } => len.saturating_add(4),
@@ -105,17 +109,18 @@ impl Reply {
     }
 }
 
-/// What ends a connection from outside of its task.
+/// A command from outside a connection's task to close the connection.
 #[derive(Clone, Debug)]
 pub(crate) enum Signal {
-    /// Close now, for this reason.
+    /// Close the connection immediately, for the given reason.
     Close(CloseReason),
-    /// Take no more requests; close when those taken are answered, or at the deadline.
+    /// Accept no more requests, and close once the accepted requests have their responses, or at the given
+    /// deadline.
     Drain(Instant),
 }
 
-/// Brings answers to one connection. Cheap to clone; every method may be called from anywhere, at any time,
-/// never blocks, and does nothing once the connection is gone.
+/// Delivers replies to one connection, in request order. Cheap to clone. Its methods can be called from any
+/// thread at any time, never block, and do nothing once the connection has closed.
 #[derive(Clone)]
 pub struct ReplyQueue {
     shared: Arc<Shared>,
@@ -124,25 +129,27 @@ pub struct ReplyQueue {
 struct Shared {
     courtesy: Arc<Courtesy>,
     state: Mutex<State>,
-    /// Bytes of answers that are finished and not yet written.
+    /// The total size of the responses that are complete but not yet written to the socket.
     bytes_unsent: AtomicU64,
-    /// An answer that mutes the connection waits to be sent.
+    /// Whether a queued reply will throttle, and therefore mute, the connection.
     throttled: AtomicBool,
 }
 
 #[derive(Default)]
 struct State {
-    /// The slot at the front of `slots`.
+    /// The slot number of the first entry in `slots`.
     first: u64,
-    /// One entry per request that is not yet answered on the wire; filled when its answer is finished.
+    /// One entry per request whose reply the connection has not collected yet, in request order. An entry is
+    /// `None` until its reply is submitted.
     slots: VecDeque<Option<Reply>>,
     signal: Option<Signal>,
-    /// The first and the last of the answers that requests not yet begun wait for.
+    /// The inclusive range of slots that must have their replies before the next request may start. `None` if
+    /// no request is blocked.
     awaited: Option<(Slot, Slot)>,
     closed: bool,
-    /// The connection's task, if and only if it is parked.
+    /// The waker of the connection's task. `Some` if and only if the task is parked.
     parked: Option<Waker>,
-    /// The turn of the task that was parked and is woken.
+    /// The yield policy's guard, stored when the parked task is woken and until that task collects it.
     turn: Option<WokenConnection>,
 }
 
@@ -151,13 +158,13 @@ impl State {
         self.signal.is_some() || matches!(self.slots.front(), Some(Some(_))) || self.has_awaited()
     }
 
-    /// Whether the answers that are waited for have all come.
+    /// Whether a request is blocked on a range of slots, and all of those slots now have their replies.
     fn has_awaited(&self) -> bool {
         self.awaited.is_some_and(|(first, last)| self.are_answered(first, last))
     }
 
     fn are_answered(&self, first: Slot, last: Slot) -> bool {
-        // What is no longer here was answered and taken.
+        // Slots before `self.first` have already been completed and collected.
         let place = |slot: u64| {
             let place = usize::try_from(slot.saturating_sub(self.first)).unwrap_or(usize::MAX);
             place.min(self.slots.len())
@@ -178,7 +185,7 @@ impl fmt::Debug for ReplyQueue {
 }
 
 impl ReplyQueue {
-    /// `courtesy` is one for all queues of a server.
+    /// Creates the reply queue for a new connection. All queues of a server share one `yield_policy`.
     pub(crate) fn new(courtesy: Arc<Courtesy>) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -190,8 +197,8 @@ impl ReplyQueue {
         }
     }
 
-    /// Answers the request in `slot`. Answers may be finished in any order; they leave in the order of the
-    /// requests. A second answer to a request is dropped, as is one to a dead connection.
+    /// Submits the reply to the request in `slot`. Replies may be submitted in any order, and are sent in
+    /// request order. A second reply to the same request, or a reply to a closed connection, is dropped.
     pub fn reply(&self, slot: Slot, reply: Reply) {
         let mut state = self.lock();
         if state.closed {
@@ -211,12 +218,12 @@ impl ReplyQueue {
         }
     }
 
-    /// Ends the connection now, without regard to answers that wait.
+    /// Closes the connection immediately, discarding any unsent responses.
     pub fn close(&self, why: impl Into<Cow<'static, str>>) {
         self.signal(Signal::Close(CloseReason::Service(why.into())));
     }
 
-    /// Whether the connection is gone, and answers are no longer wanted.
+    /// Whether the connection has closed, so that further replies are dropped.
     pub fn is_closed(&self) -> bool {
         self.lock().closed
     }
@@ -229,14 +236,15 @@ impl ReplyQueue {
         }
     }
 
-    /// Makes room for the answer to one more request.
+    /// Allocates the reply slot for the connection's next request.
     pub(crate) fn open_slot(&self) -> Slot {
         let mut state = self.lock();
         state.slots.push_back(None);
         Slot(state.first + state.slots.len() as u64 - 1)
     }
 
-    /// Whether all requests from `first` to `last` are answered. If not, the connection is woken when they are.
+    /// Returns whether all requests from `first` to `last` inclusive have their replies. If not, the connection
+    /// is woken once they do.
     pub(crate) fn are_answered(&self, first: Slot, last: Slot) -> bool {
         let mut state = self.lock();
         let are_answered = state.are_answered(first, last);
@@ -244,18 +252,18 @@ impl ReplyQueue {
         are_answered
     }
 
-    /// Requests whose answer is not yet taken.
+    /// Returns the number of requests whose reply the connection has not collected yet.
     pub(crate) fn waiting(&self) -> usize {
         self.lock().slots.len()
     }
 
-    /// Moves the finished answers at the front to `finished`, and says what arrived from outside, and whether it woke the
-    /// task.
+    /// Moves the completed replies at the front of the queue to `finished`. Returns the pending close or drain
+    /// signal, if any, and the yield policy's guard if the queue woke the task.
     pub(crate) fn take(&self, finished: &mut Vec<Reply>) -> (Option<Signal>, Option<WokenConnection>) {
         let mut state = self.lock();
         state.parked = None;
         if state.has_awaited() {
-            // The connection looks by itself from now on.
+            // The connection is awake and checks the range again itself.
             state.awaited = None;
         }
         while let Some(Some(_)) = state.slots.front() {
@@ -265,7 +273,8 @@ impl ReplyQueue {
         (state.signal.take(), state.turn.take())
     }
 
-    /// Leaves the waker to be woken by news; false if there is news already.
+    /// Registers `waker` to be woken by the next sendable reply, signal or unblocked request. Returns `false`,
+    /// without parking, if one is already pending.
     pub(crate) fn park(&self, waker: &Waker) -> bool {
         let mut state = self.lock();
         if state.has_news() {
@@ -278,27 +287,28 @@ impl ReplyQueue {
         true
     }
 
-    /// Bytes of finished answers that are not yet written.
+    /// Returns the total size of the responses that are complete but not yet written to the socket.
     pub(crate) fn bytes_unsent(&self) -> u64 {
         self.shared.bytes_unsent.load(Relaxed)
     }
 
-    /// Notes that answers of so many bytes are written.
+    /// Subtracts `bytes` from the count of unsent response bytes, after they were written or discarded.
     pub(crate) fn mark_sent(&self, bytes: u64) {
         self.shared.bytes_unsent.fetch_sub(bytes, Relaxed);
     }
 
-    /// Whether an answer waits that will mute the connection.
+    /// Whether a queued reply will throttle, and therefore mute, the connection.
     pub(crate) fn is_throttled(&self) -> bool {
         self.shared.throttled.load(Relaxed)
     }
 
-    /// Notes that the connection is muted, so that the next throttle can show.
+    /// Clears the throttle flag once the connection has been muted, so that the next throttling reply can set
+    /// it again.
     pub(crate) fn clear_throttled(&self) {
         self.shared.throttled.store(false, Relaxed);
     }
 
-    /// Drops all answers, those to come included.
+    /// Marks the connection as closed, and drops all queued and future replies.
     pub(crate) fn shut(&self) {
         let gone = {
             let mut state = self.lock();
@@ -306,11 +316,11 @@ impl ReplyQueue {
             state.parked = None;
             (std::mem::take(&mut state.slots), state.turn.take())
         };
-        // Outside of the lock: a part's drop may close a file, a turn's wakes others.
+        // Drop outside the lock: dropping a part may close a file, and dropping the guard wakes other tasks.
         drop(gone);
     }
 
-    /// Wakes the task if it is parked, after giving the lock back.
+    /// Releases the lock, and wakes the connection's task if it is parked.
     fn wake(&self, mut state: MutexGuard<'_, State>) {
         if let Some(waker) = state.parked.take() {
             state.turn = Some(self.shared.courtesy.woken());

@@ -1,4 +1,5 @@
-//! A server: accepts on any number of listeners, runs one task per connection, shuts all of them down.
+//! The TCP server for Kafka clients. It accepts connections on any number of listeners, runs one task per
+//! connection, and shuts them down gracefully.
 
 use crate::accepting::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble};
 use crate::admission::{Admission, Permit};
@@ -26,12 +27,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Large write buffers that are kept for reuse.
+/// The maximum number of large write buffers that the server retains for reuse.
 const POOLED_BUFFERS_MAX: usize = 16;
-/// Refused connections that are logged per second; the rest is counted.
+/// The maximum number of rejected connections that are logged per second. Further rejections are only counted.
 const REFUSALS_LOGGED_PER_SECOND_MAX: u32 = 20;
 
-/// Serves one [`Service`] on any number of listeners. Cheap to clone; clones are the same server.
+/// Serves one [`Service`] on any number of listeners. Cheap to clone; all clones refer to the same server.
 pub struct Server<S: Service> {
     inner: Arc<Inner<S>>,
 }
@@ -41,10 +42,11 @@ struct Inner<S: Service> {
     limits: Mutex<Arc<Limits>>,
     admission: Arc<Admission>,
     conn_id_next: AtomicU64,
-    /// Every live connection's queue, to reach it from outside.
+    /// The reply queue of every open connection, through which the server signals shutdown.
     live: Mutex<SortedMap<ConnId, ReplyQueue>>,
     stopping: watch::Sender<bool>,
-    /// Addresses and the reasons for which their connections ended: clients connect again at once.
+    /// Rate-limits the warnings about closed connections per IP address and reason, because clients reconnect
+    /// immediately.
     closes_told: Mutex<Notices<(IpAddr, String)>>,
     refusal_log: Mutex<LogBudget>,
 }
@@ -62,7 +64,7 @@ impl<S: Service> fmt::Debug for Server<S> {
 }
 
 impl<S: Service> Server<S> {
-    /// A server for `service`. `started` is the zero of the clock that requests are stamped with.
+    /// Creates a server for `service`. `started` is the origin of the clock that timestamps requests.
     pub fn new(service: Arc<S>, limits: Limits, started: Instant) -> Self {
         let shared = Shared {
             service,
@@ -87,19 +89,21 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// What the server has seen.
+    /// Returns the server's connection and traffic counters.
     pub fn counters(&self) -> &Counters {
         &self.inner.shared.counters
     }
 
-    /// Changes the limits for connections to come (and, for those that all share, at once).
+    /// Replaces the server's limits. Per-connection limits apply only to new connections; server-wide limits
+    /// apply immediately.
     pub fn update_limits(&self, limits: Limits) {
         self.inner.shared.request_memory.resize(limits.request_memory_max);
         *self.inner.limits.lock() = Arc::new(limits);
         self.inner.admission.reconsider();
     }
 
-    /// Accepts connections from `listener`, known to clients as `name`, until [`Server::shutdown`].
+    /// Accepts and serves connections from `listener` until [`Server::shutdown`] is called. `name` is the
+    /// listener's configured name.
     pub async fn serve<L: Listen>(&self, name: &str, mut listener: L) {
         let name: Arc<str> = name.into();
         let mut stopping = self.inner.stopping.subscribe();
@@ -137,15 +141,16 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Stops accepting, lets every connection finish the requests it has for at most `grace`, and closes all.
-    /// Returns when the last connection's task is done.
+    /// Stops accepting, gives every connection up to `grace` to complete its current requests, and then closes
+    /// it. Returns when all connection tasks have ended, or at most one second after `grace`.
     pub async fn shutdown(&self, grace: Duration) {
         let deadline = Instant::now() + grace;
         self.inner.stopping.send_replace(true);
         for queue in self.inner.live.lock().values() {
             queue.signal(Signal::Drain(deadline));
         }
-        // Connections close by themselves at the deadline; the rest is for tasks that are busy just then.
+        // Connections close themselves at the deadline. The extra second is for tasks that are busy at that
+        // moment.
         if timeout(grace + Duration::from_secs(1), self.inner.admission.empty()).await.is_err() {
             tracing::warn!("some connections did not end in time");
         }
@@ -164,7 +169,7 @@ impl<S: Service> Server<S> {
             let open = self.counters().snapshot().connections_open();
             tracing::warn!(
                 listener = %name, open, before,
-                "there are as many connections as may be: whoever connects waits until others leave; raise max.connections, \
+                "there are as many connections as may be: new clients wait until others disconnect; raise max.connections, \
                  or the limit of open files (ulimit -n), of which clients have a part"
             );
         }
@@ -174,12 +179,14 @@ impl<S: Service> Server<S> {
         Ok(accepted)
     }
 
-    /// The present limits. Their lock is given back before the caller takes another.
+    /// Returns the current limits. Releases their lock before returning, so the caller can safely acquire other
+    /// locks.
     fn limits(&self) -> Arc<Limits> {
         self.inner.limits.lock().clone()
     }
 
-    /// How long a connection that was just accepted waits before it is let in, and all behind it.
+    /// Records a newly accepted connection, and returns how long the connection rate limits delay it. The delay
+    /// also holds up later connections on the same listener.
     fn pace(&self, listener: &Arc<str>) -> Duration {
         let now = self.inner.shared.instant(Instant::now());
         self.inner.admission.pace(now, listener, &self.limits())
@@ -196,10 +203,10 @@ impl<S: Service> Server<S> {
         };
         if let Err(held) = self.inner.shared.service.admits(peer.ip()) {
             self.counters().connections_throttled.fetch_add(1, Relaxed);
-            tracing::debug!(%peer, ?held, "connection comes too soon after others of its address and is closed");
+            tracing::debug!(%peer, ?held, "closing connection: its address exceeds the connection rate");
             let mut stopping = self.inner.stopping.subscribe();
             tokio::spawn(async move {
-                // Closed late, so that a client that connects again at once is slowed down (KIP-612).
+                // Delay the close to slow down a client that reconnects immediately (KIP-612).
                 tokio::select! {
                     biased;
                     _ = stopping.wait_for(|stopping| *stopping) => {}
@@ -234,13 +241,14 @@ impl<S: Service> Server<S> {
         let seat = is_unauthenticated.then(|| self.inner.admission.seat(ctx.info.peer.ip()));
         let shaken = match at_once {
             Poll::Ready(shaken) => shaken.map_err(|error| self.handshake_failed(&error)),
-            Poll::Pending => self.shake_hands(&mut stream, seat.as_ref().expect("it has just got one")).await,
+            Poll::Pending => self.shake_hands(&mut stream, seat.as_ref().expect("a connection with a pending handshake has a permit")).await,
         };
         match shaken {
             Ok(Some(user)) => self.inner.shared.service.certified(&mut ctx, &user),
             Ok(None) => {}
             Err(reason) => {
-                // Before the permit goes, which lets the listener look again.
+                // Drop these before the connection permit, whose release makes the listener check its capacity
+                // again.
                 drop((stream, seat));
                 return presence.leave(ctx, &reason);
             }
@@ -250,7 +258,8 @@ impl<S: Service> Server<S> {
         presence.leave(ctx, &reason);
     }
 
-    /// Runs on the connection's own task, so that a slow client keeps nobody else waiting.
+    /// Completes the TLS handshake and returns the user of the client's certificate, if any. Fails on eviction
+    /// or shutdown. Runs on the connection's own task, so that a slow client delays no other client.
     async fn shake_hands(
         &self,
         stream: &mut impl crate::Stream,
@@ -289,7 +298,8 @@ impl<S: Service> Server<S> {
     }
 }
 
-/// A connection's entry in its server's books, struck out however its task ends.
+/// Registers a connection with its server, and removes the registration however the connection's task ends,
+/// including by panic.
 struct Presence<S: Service> {
     server: Server<S>,
     id: ConnId,
@@ -303,7 +313,8 @@ impl<S: Service> Presence<S> {
         server.counters().connections_accepted.fetch_add(1, Relaxed);
         server.inner.live.lock().insert(id, queue.clone());
         if *server.inner.stopping.borrow() {
-            // Accepted while the server began to stop: shutdown may have looked before it was listed.
+            // The server started to stop while this connection was being accepted, so `shutdown` may have
+            // missed it.
             queue.signal(Signal::Close(CloseReason::Shutdown));
         }
         Self { server: server.clone(), id, queue, _permit: permit, left: false }
@@ -311,7 +322,7 @@ impl<S: Service> Presence<S> {
 
     fn leave(mut self, ctx: ConnCtx<S::State>, reason: &CloseReason) {
         self.left = true;
-        // First, so that the service finds nobody answering while it forgets the connection.
+        // Close the queue first, so that no replies are accepted while the service cleans up the connection.
         self.queue.shut();
         self.server.log_close(&ctx.info, reason);
         self.server.counters().count_closed(reason);
@@ -331,7 +342,7 @@ impl<S: Service> Drop for Presence<S> {
     }
 }
 
-/// So many log lines per second, so that a flood of bad peers does not become a flood of lines.
+/// Limits log lines per second, so that a flood of misbehaving clients does not flood the log.
 #[derive(Debug, Default)]
 pub(crate) struct LogBudget {
     second: Option<Instant>,
@@ -340,7 +351,8 @@ pub(crate) struct LogBudget {
 }
 
 impl LogBudget {
-    /// Whether a line may be written; with how many were not since the last one.
+    /// Returns `None` if the current second's budget is spent. Otherwise allows one log line, and returns the
+    /// number of lines suppressed since the last one.
     pub(crate) fn spend(&mut self, now: Instant) -> Option<u64> {
         if self.second.is_none_or(|second| now.saturating_duration_since(second) >= Duration::from_secs(1)) {
             self.second = Some(now);

@@ -1,4 +1,5 @@
-//! What a server serves: the seam between the wire and a node.
+//! The [`Service`] trait and its request types: the interface between the TCP server and the node that handles
+//! the requests.
 
 use crate::api_table::ApiTable;
 use crate::close::CloseReason;
@@ -13,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A connection's number, unique for the life of its server.
+/// Identifies a client connection. Unique for the lifetime of its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
@@ -23,76 +24,81 @@ impl fmt::Display for ConnId {
     }
 }
 
-/// What is known of a connection from its first moment.
+/// The immutable properties of a client connection, available as soon as it is accepted.
 #[derive(Clone, Debug)]
 pub struct ConnInfo {
-    /// The connection's number.
+    /// The connection's id, which is unique within its server.
     pub id: ConnId,
-    /// Where the client is.
+    /// The client's IP address and port.
     pub peer: SocketAddr,
-    /// The listener that it came through (`PLAINTEXT`, `EXTERNAL`, ..).
+    /// The name of the listener that accepted the connection, such as `PLAINTEXT` or `EXTERNAL`.
     pub listener: Arc<str>,
 }
 
-/// A connection as the service sees it. Only its own task touches it, so nothing in here needs a lock.
+/// The per-connection context that the server passes to the service. Only the connection's own task accesses
+/// it, so it needs no lock.
 #[derive(Debug)]
 pub struct ConnCtx<T> {
-    /// Who is there.
+    /// The connection's id, client address and listener.
     pub info: ConnInfo,
-    /// What the service keeps for the connection: client software, fetch sessions, a principal.
+    /// The service's own state for the connection, such as the client software, fetch sessions and the
+    /// principal.
     pub state: T,
-    /// Reads nothing more from the connection for this time. What the service does not tell its client: one that knows of
-    /// [`crate::Reply::throttled`] would wait as well.
+    /// Set by the service to stop reading from the connection for this duration without informing the client.
+    /// With [`crate::Reply::throttled`], by contrast, a client that honours the throttle time would also wait.
     pub pause: Option<Duration>,
 }
 
 impl<T> ConnCtx<T> {
-    /// A new connection.
+    /// Creates the context for a new connection.
     pub const fn new(info: ConnInfo, state: T) -> Self {
         Self { info, state, pause: None }
     }
 }
 
-/// The header of a request, of whatever header version.
+/// A parsed Kafka request header, independent of the header version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// Which API. Always one that the table offers.
+    /// The request's API key. Always one that the service's `ApiTable` supports.
     pub api_key: i16,
-    /// Its version. Always one that the table serves.
+    /// The request's API version. Always one that the service's `ApiTable` supports.
     pub api_version: i16,
-    /// The client's number for the request, to be sent back.
+    /// The client's identifier for the request, which the response must echo.
     pub correlation_id: i32,
-    /// The client's name for itself. One allocation as long as it does not change.
+    /// The client id from the request header. Consecutive requests with the same id share one allocation.
     pub client_id: Option<Arc<str>>,
 }
 
-/// A request whose header is parsed and whose API and version are served.
+/// A client request with a parsed header and a supported API and version. Its body is not decoded yet.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Where its answer goes.
+    /// The slot in the connection's `ReplyQueue` that receives the reply to this request.
     pub slot: Slot,
-    /// Its header.
+    /// The parsed request header.
     pub header: RequestHeader,
-    /// What follows the header: a slice of the read buffer. Whoever keeps a few bytes of it for long copies them,
-    /// or keeps the whole buffer alive.
+    /// The undecoded request body, as a slice of the connection's read buffer. Copy any bytes that must be
+    /// retained for long, because a slice keeps the entire buffer alive.
     pub body: Bytes,
-    /// When its last byte was read, on the server's clock.
+    /// The time at which the request's last byte was read, on the server's clock.
     pub received_at: Instant,
-    /// Who behind it waits until it is answered.
+    /// Specifies which later requests on the connection must wait for this request's reply.
     pub(crate) holds_back: HoldsBack,
 }
 
-/// Reads a long request while it comes in, and leaves out what need not be kept because it will be refused anyway.
+/// Inspects a large request while it arrives, and selects parts to discard instead of buffering because the
+/// service would reject them anyway.
 pub trait Sift: Send {
-    /// The next part to leave out, behind those before. `body` is what has come of the request behind its header, without
-    /// those; its bytes may be changed, but not their number.
+    /// Returns the next byte range to discard, which must follow all earlier ones, or `None` if there is none
+    /// so far. `body` is the request body received so far, without the ranges already discarded. The filter may
+    /// modify its bytes in place.
     fn sift(&mut self, body: &mut [u8]) -> Option<Cut>;
 }
 
-/// The requests that are buffered and may be handled now, in the order received.
+/// An iterator over a connection's buffered requests that may be handled now, in the order received.
 ///
-/// Ends early when an answer throttles the connection, when too many answer bytes wait for the peer, and before a request
-/// that must not overtake a change ([`HoldsBack`]); what is left is offered again later. So take and handle one at a time.
+/// It ends early when a reply throttles the connection, when too many response bytes are unsent, or when the
+/// next request must wait for an earlier mutation ([`RequestBarrier`]). The remaining requests are offered
+/// again later. The service should therefore handle each request before it takes the next.
 #[derive(Debug)]
 pub struct Requests<'a> {
     pending: &'a mut VecDeque<Request>,
@@ -134,59 +140,65 @@ impl Iterator for Requests<'_> {
     }
 }
 
-/// How a connection is read until its client has logged in: one short frame at a time.
+/// The rules for reading from a connection whose client has not authenticated yet. In this phase, the server
+/// reads one small frame at a time.
 #[derive(Clone, Copy, Debug)]
 pub struct LoginPhase {
-    /// The longest frame (`sasl.server.max.receive.size`).
+    /// The maximum frame size before authentication (`sasl.server.max.receive.size`).
     pub frame_bytes_max: usize,
-    /// Whether frames are messages of SASL without a header, as after version 0 of SaslHandshake. Each is handed over as the body of a
-    /// SaslAuthenticate.
+    /// Whether frames are raw SASL messages without a request header, as after SaslHandshake version 0. The
+    /// server passes each to the service as the body of a SaslAuthenticate request.
     pub is_bare: bool,
 }
 
-/// Serves the requests of all connections of a server.
+/// Handles the requests of all connections of a server.
 ///
-/// Every method is called on a connection's own task and must not block. For one connection the calls are
-/// `connected`, any number of `handle`, `disconnected`, never two at a time.
+/// The server calls the methods on its accept and connection tasks, so they must not block. For one connection,
+/// it calls `connected`, then `handle` any number of times, then `disconnected`, and never two at a time.
 pub trait Service: Send + Sync + 'static {
-    /// What the service keeps per connection.
+    /// The state that the service stores for each connection.
     type State: Send + 'static;
 
-    /// What is offered. Asked once per connection.
+    /// Returns the APIs and versions that the service supports. Called once per connection.
     fn api_table(&self) -> Arc<ApiTable>;
 
-    /// Who behind a request of this API waits until it is answered.
+    /// Returns which later requests on a connection must wait for the reply to a request of this API.
     fn holds_back(&self, _api_key: i16) -> HoldsBack {
         HoldsBack::Nobody
     }
 
-    /// Reads a long request of this header while it comes in; `None` if all of it is needed.
+    /// Returns a filter that discards unneeded parts of a large request with this header while it arrives, or
+    /// `None` if the entire request is needed.
     fn sift(&self, _header: &RequestHeader) -> Option<Box<dyn Sift>> {
         None
     }
 
-    /// Whether an address may connect now. If not, the connection is closed after the time in the error.
+    /// Checks whether a client IP address may open a connection now. On `Err`, the server closes the connection
+    /// after the returned delay.
     fn admits(&self, _peer: IpAddr) -> Result<(), Duration> {
         Ok(())
     }
 
-    /// A connection is there. `replies` is its queue for its whole life.
+    /// Called when a connection has been accepted; returns the service's state for it. `replies` is the
+    /// connection's reply queue for its entire lifetime.
     fn connected(&self, conn: &ConnInfo, replies: &ReplyQueue) -> Self::State;
 
-    /// The client has shown a certificate of this user. Called before any request.
+    /// Called when the client has authenticated as `user` with a TLS certificate, before any of its requests.
     fn certified(&self, _conn: &mut ConnCtx<Self::State>, _user: &str) {}
 
-    /// Whether the client has yet to log in.
+    /// Returns the rules for reading frames while the client still has to authenticate, or `None` if it need
+    /// not.
     fn login_phase(&self, _state: &Self::State) -> Option<LoginPhase> {
         None
     }
 
-    /// Requests are there: all that are buffered, so that one lock or one append can serve many. Each gets
-    /// exactly one [`crate::Reply`], during this call or at any time after it.
+    /// Handles a connection's buffered requests. They arrive as a batch, so that one lock or one append can
+    /// serve many. Every request taken from the batch must receive exactly one [`crate::Reply`], during this
+    /// call or at any later time.
     fn handle(&self, conn: &mut ConnCtx<Self::State>, batch: &mut Requests<'_>, replies: &ReplyQueue);
 
-    /// The connection is gone; answers that are still to come are no longer wanted.
+    /// Called when a connection has closed. Any outstanding replies to it will be dropped.
     ///
-    /// Not called when the whole runtime is torn down, nor for a node that the simulator kills.
+    /// Not called when the entire runtime shuts down, or when the simulator kills the node.
     fn disconnected(&self, conn: ConnCtx<Self::State>, reason: &CloseReason);
 }

@@ -1,4 +1,4 @@
-//! A certificate authority for a cluster that has none.
+//! A minimal certificate authority that issues TLS certificates for clusters without an existing PKI.
 
 use highwater_client::random_text;
 use rcgen::{
@@ -8,14 +8,14 @@ use rcgen::{
 use std::ops::Range;
 use std::time::SystemTime;
 
-/// An authority with its private key. All keys are ECDSA P-256, which every client knows.
+/// A certificate authority with its private key. All keys are ECDSA P-256, which every Kafka client supports.
 #[derive(Debug)]
 pub struct Authority(Issuer<'static, KeyPair>);
 
 impl Authority {
-    /// Makes one. Returns its certificate and its key as PEM.
+    /// Creates a self-signed certificate authority. Returns its certificate and its private key, both as PEM.
     pub fn create(valid: Range<SystemTime>) -> Result<(String, String), rcgen::Error> {
-        // A name of its own tells it from the authorities of other clusters in messages.
+        // The random suffix distinguishes this CA from those of other clusters in error messages.
         let mut params = params(&format!("Highwater authority {}", &random_text()[..6]), &[], valid)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -23,12 +23,13 @@ impl Authority {
         Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
     }
 
-    /// The one with this certificate and key.
+    /// Loads a certificate authority from its PEM certificate and PEM private key.
     pub fn open(certificate: &str, key: &str) -> Result<Self, rcgen::Error> {
         Issuer::from_ca_cert_pem(certificate, KeyPair::from_pem(key)?).map(Self)
     }
 
-    /// A new key and its certificate for `CN=name`, as one PEM text. Without hosts it is good only for a client.
+    /// Generates a key and issues a certificate for `CN=name`, and returns both as one PEM text. If `hosts` is
+    /// empty, the certificate is valid only for client authentication.
     pub fn issue(
         &self,
         name: &str,

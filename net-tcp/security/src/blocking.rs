@@ -1,4 +1,4 @@
-//! TLS on a socket that blocks, for the floor of `highwater bench`.
+//! Server-side TLS on a blocking socket, for the baseline ("floor") server of `highwater bench`.
 
 use crate::check::Check;
 use crate::socket::{READ_BYTES, WRITE_BYTES};
@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 impl Tls {
-    /// The listener's side of a connection, for a thread that may wait. The handshake runs when it is first used.
+    /// Wraps an accepted blocking socket in server-side TLS. The handshake runs on the first read or write.
     pub fn accept_blocking(self: &Arc<Self>, stream: TcpStream) -> io::Result<impl Read + Write + use<>> {
         let config = self.server_config(Check::new(self, false));
         let mut connection = ServerConnection::new(config).map_err(io::Error::other)?;
@@ -18,7 +18,8 @@ impl Tls {
     }
 }
 
-/// rustls asks for 4 KiB at a time, so more is read ahead.
+/// A TCP stream with buffered reads and unbuffered writes. The buffer saves system calls, because rustls reads
+/// only 4 KiB at a time.
 struct ReadAhead(BufReader<TcpStream>);
 
 impl Read for ReadAhead {

@@ -1,4 +1,4 @@
-//! What a certificate says, in words.
+//! Parses X.509 certificates, and formats their names, hosts and validity for principals and error messages.
 
 use highwater_core::security::quoted;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use x509_parser::prelude::{
     ASN1Time, AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Name, X509Version,
 };
 
-/// The attributes that RFC 2253 has a word for.
+/// The OID and keyword of each attribute type that RFC 2253 writes by keyword in a distinguished name.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -26,7 +26,7 @@ pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
         .map_err(|_| "a certificate is damaged".to_owned())
 }
 
-/// A distinguished name as Java writes it (RFC 2253). The ACLs of Kafka's users have this form.
+/// Formats a distinguished name as Java does (RFC 2253). The principals in existing Kafka ACLs use this format.
 pub(crate) fn distinguished(name: &X509Name<'_>) -> String {
     let mut parts =
         Vec::from_iter(name.iter().map(|part| Vec::from_iter(part.iter().map(attribute)).join("+")));
@@ -49,10 +49,12 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     }
 }
 
-/// The value as Java's `X500Principal` reads it; `None` for the types that it writes in hexadecimal, such as UniversalString.
+/// Decodes an attribute value as Java's `X500Principal` does. Returns `None` for types that Java writes in
+/// hexadecimal, such as UniversalString.
 ///
-/// Older releases of Java read all these types as UTF-8, and replace what is not. That gives different names one principal, so
-/// a value that is not valid in its own encoding stays hexadecimal here.
+/// Older Java releases decode all string types as UTF-8 and replace invalid bytes, which maps different names
+/// to the same principal. This function therefore also returns `None` for a value that is invalid in its
+/// declared encoding.
 fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let value = attribute.attr_value();
     if value.class() != Class::Universal {
@@ -88,7 +90,8 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// A name for a message. Its sender may be a stranger, so a long one is not worked through.
+/// Formats a distinguished name, quoted, for an error message. The name may come from an unauthenticated peer,
+/// so a very long name is replaced by its length.
 pub(crate) fn shown(name: &X509Name<'_>) -> String {
     const NAME_BYTES_MAX: usize = 1024;
     match name.as_raw().len() {
@@ -97,7 +100,7 @@ pub(crate) fn shown(name: &X509Name<'_>) -> String {
     }
 }
 
-/// `"CN=ada" of issuer "CN=authority"`
+/// Describes a DER certificate for error messages, for example `"CN=ada" of issuer "CN=authority"`.
 pub(crate) fn title(der: &[u8]) -> String {
     parse(der).map_or_else(
         |_| "that cannot be read".to_owned(),
@@ -105,7 +108,7 @@ pub(crate) fn title(der: &[u8]) -> String {
     )
 }
 
-/// The host names and addresses that it is for.
+/// Returns the DNS names and IP addresses in a certificate's subjectAltName extension.
 pub(crate) fn hosts(parsed: &X509Certificate<'_>) -> Vec<String> {
     let names = parsed
         .subject_alternative_name()
@@ -122,8 +125,8 @@ pub(crate) fn hosts(parsed: &X509Certificate<'_>) -> Vec<String> {
     names.filter_map(host).collect()
 }
 
-/// Whether the common name is this host. As in Java and OpenSSL, it counts only if subjectAltName has no DNS name, and
-/// never for an IP address.
+/// Whether the certificate's common name matches `host`. As in Java and OpenSSL, the common name applies only
+/// if subjectAltName has no DNS name, and never matches an IP address.
 pub(crate) fn has_common_name(parsed: &X509Certificate<'_>, host: &str) -> bool {
     let is_dns_name = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_));
     let has_dns_names = match parsed.subject_alternative_name() {
@@ -142,9 +145,11 @@ pub(crate) fn has_common_name(parsed: &X509Certificate<'_>, host: &str) -> bool 
     }
 }
 
-/// Whether a certificate in a trust store may issue others. Any other entry stands for itself alone.
+/// Whether a certificate may issue other certificates. A trust store entry that may not is trusted only for
+/// itself.
 pub(crate) fn is_authority(parsed: &X509Certificate<'_>) -> bool {
-    // Version 1 has no way to say it. Old roots have it, and so have clients' certificates, which another has signed.
+    // Version 1 has no CA flag. Both old root certificates and client certificates use it, but only roots are
+    // self-issued.
     if parsed.version() == X509Version::V1 {
         return parsed.subject().as_raw() == parsed.issuer().as_raw();
     }
@@ -157,7 +162,7 @@ pub(crate) fn date(time: ASN1Time) -> String {
     jiff::Timestamp::from_second(time.timestamp()).map_or_else(|_| time.to_string(), |time| time.to_string())
 }
 
-/// Why it is not valid at this time, if so.
+/// Returns an error message if the certificate has expired or is not valid yet, and `None` if it is valid now.
 pub(crate) fn untimely(parsed: &X509Certificate<'_>) -> Option<String> {
     let (now, validity) = (ASN1Time::now(), parsed.validity());
     if validity.not_after < now {
@@ -170,7 +175,8 @@ pub(crate) fn untimely(parsed: &X509Certificate<'_>) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A name whose only attribute is a common name of this ASN.1 type.
+    /// Formats a distinguished name whose only attribute is a common name with the ASN.1 type `tag` and the
+    /// bytes `value`.
     fn written(tag: u8, value: &[u8]) -> String {
         let wrap = |tag: u8, bytes: &[u8]| [&[tag, u8::try_from(bytes.len()).unwrap()], bytes].concat();
         let attribute = [wrap(0x06, &[0x55, 4, 3]), wrap(tag, value)].concat();

@@ -1,4 +1,5 @@
-//! Judges the other side's certificate in one handshake, and keeps the reason in words.
+//! Verifies the peer's certificate during one TLS handshake, and records a readable reason if it rejects the
+//! certificate.
 
 use crate::certificate::{distinguished, has_common_name, parse, title, untimely};
 use crate::signature::{SUPPORTED, unsupported_key};
@@ -19,24 +20,28 @@ use rustls::{
 use std::io;
 use std::sync::Arc;
 
-/// The most bytes of a client's certificates together. Java, and so Kafka, takes no longer message in a handshake
-/// (`jdk.tls.maxHandshakeMessageSize`).
+/// The maximum size of a client's certificate chain. Java, and therefore Kafka, rejects longer handshake
+/// messages (`jdk.tls.maxHandshakeMessageSize`).
 const CHAIN_BYTES_MAX: usize = 32 << 10;
 
-/// The side of a connection on which a certificate is shown.
+/// Whether a certificate is verified as a TLS server certificate or as a TLS client certificate.
 #[derive(Clone, Copy, Debug)]
 enum Usage {
     Server,
     Client,
 }
 
+/// The rustls certificate verifier for a single handshake, on either side. It records the client's user name,
+/// or the reason for a rejection.
 #[derive(Debug)]
 pub(crate) struct Check {
     tls: Arc<Tls>,
     checks_host: bool,
-    /// The error itself must stay rustls's, because it decides which alert the other side gets.
+    /// The readable reason why the peer's certificate was rejected. It is stored separately because the
+    /// verifier must return rustls's own error, which selects the alert sent to the peer.
     complaint: Finding,
-    /// Whom a client's certificate names. It counts only once the handshake is complete.
+    /// The user name derived from the client's certificate. It may be trusted only once the handshake is
+    /// complete.
     pub(crate) user: Finding,
 }
 
@@ -59,7 +64,7 @@ impl Check {
         self.refuse(der, &self.tls.reason(der, issuers, &error), error)
     }
 
-    /// The other side has not proved that it has the key of its certificate.
+    /// Records that the peer failed to prove possession of its certificate's private key, and returns `error`.
     fn unproven(&self, der: &CertificateDer<'_>, error: Error) -> Error {
         let why = match parse(der).ok().and_then(|parsed| unsupported_key(&parsed)) {
             Some(key) => format!("its key is {key}; Highwater checks {SUPPORTED}"),
@@ -68,7 +73,7 @@ impl Check {
         self.refuse(der, &why, error)
     }
 
-    /// Checks that the trust store vouches for a certificate in this use.
+    /// Verifies that the certificate chains to the trust store and is valid for `usage`.
     fn verify_chain(
         &self,
         usage: Usage,
@@ -78,7 +83,7 @@ impl Check {
     ) -> Result<(), Error> {
         let Tls { trusted, authorities, roots, provider, .. } = &*self.tls;
         let algorithms = provider.signature_verification_algorithms.all;
-        // A certificate that is itself in the trust store needs no issuer, as in Java.
+        // As in Java, a certificate that is itself in the trust store needs no trusted issuer.
         if trusted.contains(der) && parse(der).is_ok_and(|parsed| untimely(&parsed).is_none()) {
             return Ok(());
         }
@@ -98,7 +103,8 @@ impl Check {
         }
     }
 
-    /// The user that a trusted certificate names. Between nodes it has to be a node's.
+    /// Maps a trusted certificate to a user name. On connections between nodes, fails unless the certificate
+    /// identifies a node.
     fn user_of(&self, der: &CertificateDer<'_>) -> Result<String, Error> {
         let refuse = |why: &str| self.refuse(der, why, Fault::ApplicationVerificationFailure);
         let subject = |der: &CertificateDer<'_>| parse(der).map(|parsed| distinguished(parsed.subject()));
@@ -123,8 +129,9 @@ impl Check {
         )))
     }
 
-    /// A client that resumes a session shows no certificate, so rustls asks no verifier. The one that it showed at first may have
-    /// expired since, and names the connection's user.
+    /// Verifies the client certificate of a resumed TLS session, and derives the connection's user from it.
+    /// rustls calls no verifier on resumption, but the certificate of the original handshake may have expired
+    /// since. Does nothing after a full handshake.
     pub(crate) fn verify_resumed(&self, connection: &ServerConnection) -> Result<(), Error> {
         let is_resumed = connection.handshake_kind() == Some(HandshakeKind::Resumed);
         match connection.peer_certificates() {
@@ -135,7 +142,8 @@ impl Check {
         }
     }
 
-    /// Puts an error of TLS into words. Errors of the socket stay as they are.
+    /// Replaces a TLS error wrapped in an I/O error with a readable `ClientError::Security`. Returns socket
+    /// errors unchanged.
     pub(crate) fn explain(&self, error: io::Error) -> io::Error {
         let Some(cause) = error.get_ref().and_then(|inner| inner.downcast_ref()) else { return error };
         io::Error::new(io::ErrorKind::InvalidData, highwater_client::ClientError::Security(self.words(cause)))
@@ -184,7 +192,7 @@ impl Check {
     }
 }
 
-/// Checks that a certificate is for this host.
+/// Verifies that a certificate is valid for `host`.
 pub(crate) fn check_host(der: &CertificateDer<'_>, host: &str) -> Result<(), Error> {
     let name = ServerName::try_from(host).map_err(|_| Fault::NotValidForName)?;
     if parse(der).is_ok_and(|parsed| has_common_name(&parsed, host)) {
@@ -196,12 +204,13 @@ pub(crate) fn check_host(der: &CertificateDer<'_>, host: &str) -> Result<(), Err
     verify_server_name(&ParsedCertificate::try_from(der)?, &name)
 }
 
-/// A text that a verifier leaves for the socket. rustls lends verifiers by shared reference only.
+/// A write-once string through which the certificate verifier passes a result to the socket. It needs a mutex
+/// because rustls calls verifiers through shared references.
 #[derive(Debug, Default)]
 pub(crate) struct Finding(Mutex<Option<String>>);
 
 impl Finding {
-    /// The first text stays.
+    /// Stores `text` unless a text is already stored.
     fn keep(&self, text: String) {
         self.0.lock().get_or_insert(text);
     }
@@ -211,7 +220,8 @@ impl Finding {
     }
 }
 
-/// What both kinds of verifier leave to rustls: the proof that the other side has the certificate's key.
+/// Generates the methods that the client and server verifiers share. They check the handshake signature, which
+/// proves that the peer has the certificate's private key.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -305,7 +315,8 @@ impl ClientCertVerifier for Check {
         }
         let mut verified = self.verify_chain(Usage::Client, der, issuers, now);
         if verified.is_err() && matches!(self.tls.role, Role::Node(_)) {
-            // A node has one certificate for both sides, and public authorities issue them for servers only.
+            // A node uses one certificate as both client and server, and public CAs issue only server
+            // certificates.
             verified = self.verify_chain(Usage::Server, der, issuers, now).or(verified);
         }
         verified.map_err(|error| self.noted(der, issuers, error))?;

@@ -1,4 +1,5 @@
-//! From a client's settings to its connections. The names are those of Kafka's Java client, or librdkafka's.
+//! Builds a client's connector, with TLS and SASL, from its settings. Accepts the setting names of both Kafka's
+//! Java client and librdkafka.
 
 use crate::oauth::TokenEndpoint;
 use crate::{Role, Socket, Tls};
@@ -9,7 +10,7 @@ use highwater_core::security::{ListenerSettings, SecurityProtocol, jaas};
 use std::io;
 use std::sync::Arc;
 
-/// The settings that [`SecureDial`] reads.
+/// The names of the client settings that [`SecureDial`] reads.
 pub const CLIENT_SETTINGS: &[&str] = &[
     "security.protocol",
     "sasl.mechanism",
@@ -44,7 +45,8 @@ pub const CLIENT_SETTINGS: &[&str] = &[
     "ssl.endpoint.identification.algorithm",
 ];
 
-/// Connects as `security.protocol` says. The default is plain text.
+/// Connects to brokers with the TLS and SASL configuration that `security.protocol` selects. The default is
+/// plaintext.
 #[derive(Clone, Debug, Default)]
 pub struct SecureDial {
     tls: Option<Arc<Tls>>,
@@ -52,14 +54,14 @@ pub struct SecureDial {
 }
 
 impl SecureDial {
-    /// For the text of a `client.properties`.
+    /// Creates a connector from the contents of a `client.properties` file.
     pub fn of_properties(text: &str) -> Result<Self, String> {
         let entries = properties::parse(text.trim_start_matches('\u{feff}'))
             .map_err(|error| format!("line {}: {}", error.line, error.message))?;
         Self::of(&entries.into_iter().map(|(_, name, value)| (name, value)).collect())
     }
 
-    /// For these settings. Reads the stores that they name.
+    /// Creates a connector from client settings, and reads the key store and trust store that they specify.
     pub fn of(settings: &ConfigMap) -> Result<Self, String> {
         let settings = ListenerSettings::fixed(settings, "");
         let protocol = SecurityProtocol::of(settings.text("security.protocol").unwrap_or("PLAINTEXT"));
@@ -70,7 +72,7 @@ impl SecureDial {
         })
     }
 
-    /// What its connections begin with.
+    /// Returns the security protocol of this connector: whether its connections use TLS, SASL or both.
     pub const fn protocol(&self) -> SecurityProtocol {
         SecurityProtocol { has_tls: self.tls.is_some(), has_sasl: self.login.is_some() }
     }

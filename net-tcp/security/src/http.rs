@@ -1,4 +1,4 @@
-//! A blocking client of HTTP and HTTPS that trusts what Kafka's `ssl` settings name.
+//! A blocking HTTP and HTTPS client whose trust store is configured through Kafka's `ssl.*` settings.
 
 use crate::store::{Store, TRUSTED};
 use highwater_core::config::ConfigMap;
@@ -9,10 +9,11 @@ use std::time::Duration;
 use ureq::http::{Request, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-/// The size of an answer's body.
+/// The maximum size of an HTTP response body.
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
-/// Trusts the store that `settings` name, or else the machine's authorities.
+/// Builds a TLS configuration that trusts the trust store in `settings`, or the system's certificate
+/// authorities if none is set.
 pub(crate) fn tls_config(settings: &ConfigMap) -> Result<TlsConfig, String> {
     let store = Store::load(ListenerSettings::fixed(settings, ""), &TRUSTED)?;
     let trusted =
@@ -22,7 +23,8 @@ pub(crate) fn tls_config(settings: &ConfigMap) -> Result<TlsConfig, String> {
     Ok(TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(cryptography).build())
 }
 
-/// Talks to one server, and keeps its connections. It follows no redirect, so a login reaches nobody else.
+/// A blocking HTTP client for one server, with connection reuse. It does not follow redirects, so credentials
+/// never reach another server.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     agent: ureq::Agent,
@@ -30,14 +32,14 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// For the server at `base`, an address without a login and without a slash at its end.
+    /// Creates a client for the server at `base`, a URL without credentials and without a trailing slash.
     pub fn new(base: &str, settings: &ConfigMap) -> Result<Self, String> {
         let uri: Uri = base.parse().map_err(|error| format!("it is no address: {error}"))?;
         let mut config = ureq::Agent::config_builder().http_status_as_error(false).max_redirects(0);
         if uri.scheme_str() == Some("https") {
             config = config.tls_config(tls_config(settings)?);
         }
-        // A proxy that the environment names would look on its own machine.
+        // A proxy from the environment would resolve a loopback address to the proxy's own machine.
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         if host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
             config = config.proxy(None);
@@ -45,12 +47,13 @@ impl HttpClient {
         Ok(Self { agent: config.build().into(), base: base.to_owned() })
     }
 
-    /// The server's address.
+    /// Returns the server's base URL.
     pub fn base(&self) -> &str {
         &self.base
     }
 
-    /// Sends one request, and returns the status and the body. `target` is the path below the base, with its query.
+    /// Sends one request, and returns the response's status code and body. `target` is the path relative to the
+    /// base URL, including the query string.
     pub fn send(
         &self,
         method: &str,

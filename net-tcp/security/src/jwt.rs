@@ -1,4 +1,5 @@
-//! The signature of a JSON Web Token (RFC 7515), and the keys of a provider that check it (RFC 7517, RFC 7518).
+//! Verifies the signature of a JSON Web Token (RFC 7515) with an identity provider's public keys (RFC 7517, RFC
+//! 7518).
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use highwater_core::security::quoted;
@@ -8,16 +9,16 @@ use serde_json::Value;
 use std::fmt;
 
 const TOKEN_BYTES_MAX: usize = 64 << 10;
-/// A token without `kid` is tried with at most so many keys.
+/// The maximum number of keys to try for one token. A token without a `kid` header can match many keys.
 const KEYS_TRIED_MAX: usize = 8;
 
-/// Why a token is refused before its claims are read.
+/// The reason why a JSON Web Token is rejected before its claims are read.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum TokenError {
     Malformed,
-    /// The header lists extensions in `crit`. We know none.
+    /// The token's header lists critical extensions in `crit`. No extension is supported.
     Critical,
-    /// No key has this id and fits this algorithm.
+    /// The provider has no key that matches the token's key id and algorithm.
     NoKey {
         id: Option<String>,
         algorithm: String,
@@ -47,10 +48,11 @@ enum Material {
     P521(p521::ecdsa::VerifyingKey),
 }
 
-/// A public key for signatures.
+/// An identity provider's public key for verifying token signatures.
 pub(crate) struct Key {
     id: Option<String>,
-    /// The values of `alg` that a token may have. The token must not choose another use of the key's bytes.
+    /// The `alg` header values that are allowed with this key. The restriction prevents a token from having the
+    /// key's bytes interpreted under another algorithm.
     algorithms: &'static [&'static str],
     material: Material,
 }
@@ -62,8 +64,8 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// Reads an entry of a key set. `None` for a key that checks no signatures, and for a symmetric one: whoever can read
-    /// that can sign with it.
+    /// Parses one entry of a JSON Web Key Set. Returns `None` for malformed or unsupported keys, for encryption
+    /// keys, and for symmetric keys, with which any reader of the set could sign tokens.
     pub(crate) fn of(jwk: &Value) -> Option<Self> {
         if jwk["use"] == "enc" {
             return None;
@@ -101,7 +103,7 @@ impl Key {
     }
 }
 
-/// The claims of a token that one of the keys has signed.
+/// Verifies that one of `keys` signed the token, and returns the token's claims without validating them.
 pub(crate) fn verified_claims(token: &str, keys: &[Key]) -> Result<Value, TokenError> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(TokenError::Malformed);
@@ -130,12 +132,13 @@ fn object(part: &str) -> Result<Value, TokenError> {
     value.filter(Value::is_object).ok_or(TokenError::Malformed)
 }
 
-/// Reads base64url. Some providers add padding, or use the alphabet of ordinary base64.
+/// Decodes base64url. Also accepts padding and the standard base64 alphabet, which some providers use.
 fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }
 
-/// A number without leading zeroes. Providers in Java write a sign byte (RFC 7518, 6.3.1.1).
+/// Decodes a base64url big-endian integer and strips its leading zeros. Providers written in Java prepend a
+/// sign byte (RFC 7518, 6.3.1.1).
 fn number(text: &str) -> Option<Vec<u8>> {
     Some(decode(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }

@@ -1,6 +1,7 @@
-//! TLS, key stores and OAuth, set up by Kafka's settings. Only real processes use this crate; the simulator has no TLS.
+//! TLS, key stores and OAuth, configured through Kafka's settings. Only real processes use this crate; the
+//! simulator has no TLS.
 //!
-//! A client of a closed cluster:
+//! To connect a client to a secured cluster:
 //!
 //! ```no_run
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -9,9 +10,9 @@
 //! # Ok(()) }
 //! ```
 //!
-//! **This crate is internal.** `docs/stability.md` offers only [`SecureDial`]. Its other items are public only so that
-//! Highwater's crates can reach each other, and they change without notice. So rustdoc hides them, unless `RUSTDOCFLAGS`
-//! has `--cfg internal_docs`.
+//! **This crate is internal.** `docs/stability.md` guarantees only [`SecureDial`]. The other items are public
+//! only for use by Highwater's own crates, and they change without notice. Rustdoc therefore hides them unless
+//! `RUSTDOCFLAGS` contains `--cfg internal_docs`.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -60,16 +61,16 @@ fn cryptography() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// Seals session tickets with a random key, which changes every six hours.
+/// Creates the encrypter for TLS session tickets. It uses a random key that rotates every six hours.
 #[allow(deprecated, reason = "as for `cryptography`")]
 fn tickets() -> Result<Arc<dyn rustls::server::ProducesTickets>, rustls::Error> {
     rustls::crypto::ring::Ticketer::new()
 }
 
-/// The size of all keys and certificates in one file or directory.
+/// The maximum total size of the keys and certificates in one file or directory.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Reads a file of keys or certificates.
+/// Reads a file of keys or certificates. Fails if the file is empty or reaches `STORE_BYTES_MAX`.
 fn read_file(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut bytes));
@@ -84,10 +85,11 @@ fn read_file(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Reads a store. For a directory, as librdkafka's `ssl.ca.location` may name one, that is all PEM files in it.
+/// Reads a key store or trust store from `path`. If `path` is a directory, as librdkafka's `ssl.ca.location`
+/// allows, concatenates all PEM certificate files in it.
 fn read_store(path: &str) -> Result<Vec<u8>, String> {
     let Ok(entries) = std::fs::read_dir(path) else { return read_file(path) };
-    // `openssl rehash` adds a link to each file, and each certificate is wanted once.
+    // `openssl rehash` adds a symlink to each file. Canonicalize the paths to read each certificate only once.
     let mut files = Vec::from_iter(entries.filter_map(|entry| entry.ok()?.path().canonicalize().ok()));
     files.retain(|file| file.is_file());
     files.sort();
@@ -108,7 +110,7 @@ fn read_store(path: &str) -> Result<Vec<u8>, String> {
     Ok(all)
 }
 
-/// The ASCII characters of a text, whether it was saved as UTF-8 or UTF-16, with a byte order mark or without.
+/// Extracts the ASCII characters from text encoded as UTF-8 or UTF-16, with or without a byte order mark.
 fn ascii(bytes: &[u8]) -> String {
     bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect()
 }

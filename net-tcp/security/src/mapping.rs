@@ -1,4 +1,5 @@
-//! `ssl.principal.mapping.rules`: from the name in a certificate to a user (KIP-371).
+//! Implements `ssl.principal.mapping.rules`, which maps a certificate's distinguished name to a user name
+//! (KIP-371).
 
 use highwater_core::pattern::{Pattern, PatternLimits};
 
@@ -38,7 +39,8 @@ impl MappingRules {
         Ok(Self(rules))
     }
 
-    /// What the first rule that fits the whole name makes of it.
+    /// Maps a distinguished name to a user name with the first rule that matches the entire name. Returns
+    /// `None` if no rule matches.
     pub(crate) fn user(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(name.to_owned()),
@@ -49,7 +51,7 @@ impl MappingRules {
     }
 }
 
-/// The text before and after the first slash that no backslash escapes.
+/// Splits `text` at the first slash that is not escaped by a backslash.
 fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     text.split_once(|character| {
@@ -59,7 +61,8 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// The change of case that may end a rule, and the text after it.
+/// Parses a rule's optional `L` or `U` suffix. Returns the case conversion that it selects, and the remaining
+/// text.
 fn split_case(text: &str) -> (fn(&str) -> String, &str) {
     if let Some(after) = text.strip_prefix('L') {
         (str::to_lowercase, after)
@@ -74,7 +77,7 @@ fn split_case(text: &str) -> (fn(&str) -> String, &str) {
 mod tests {
     use super::*;
 
-    /// redpanda#4501
+    /// A rule applies only if it matches the entire distinguished name (see redpanda#4501).
     #[test]
     fn the_first_rule_that_fits_the_whole_name_wins() {
         let rules =

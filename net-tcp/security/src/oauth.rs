@@ -1,4 +1,5 @@
-//! OAUTHBEARER with an identity provider (KIP-768): brokers check tokens with its keys, and clients ask it for tokens.
+//! SASL OAUTHBEARER with an identity provider (KIP-768). Brokers validate tokens with the provider's keys, and
+//! clients request tokens from the provider.
 
 use crate::jwt::{self, Key, TokenError};
 use crate::{ascii, read_file};
@@ -16,12 +17,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(4);
-/// The shortest time between two downloads, however many tokens name an unknown key.
+/// The minimum interval between two early downloads of the key set, regardless of how many tokens refer to an
+/// unknown key.
 const DOWNLOAD_PAUSE: Duration = Duration::from_secs(10);
-/// The pause while there are no keys at all, so that nobody can log in.
+/// The interval between download attempts while no keys are loaded. It is short because no client can
+/// authenticate until then.
 const FIRST_DOWNLOAD_PAUSE: Duration = Duration::from_secs(1);
 
-/// Where keys or tokens come from.
+/// The location from which an OAuth key set or token is read: a local file or an HTTP(S) URL.
 #[derive(Debug)]
 enum Source {
     File(String),
@@ -29,7 +32,8 @@ enum Source {
 }
 
 impl Source {
-    /// As in Kafka, a trust store for the provider is named among the options of `sasl.jaas.config`.
+    /// Parses a `file:`, `http://` or `https://` URL. As in Kafka, `options`, the options of
+    /// `sasl.jaas.config`, specify the trust store for the provider.
     fn of(url: &str, options: &ConfigMap) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).to_owned()));
@@ -55,7 +59,8 @@ fn json_answer(answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) ->
     json(&answer.and_then(|answer| answer.into_body().read_to_vec()).map_err(|error| error.to_string())?)
 }
 
-/// The keys of a provider, and what a listener expects of its tokens.
+/// Validates OAuth bearer tokens for a listener. Holds the identity provider's JSON Web Key Set and the
+/// expected issuer and audiences.
 #[derive(Debug)]
 pub struct Jwks {
     origin: String,
@@ -63,7 +68,7 @@ pub struct Jwks {
     keys: RwLock<Vec<Key>>,
     interval: Duration,
     asked_at: Mutex<Instant>,
-    /// A token has named an unknown key, or the last download has failed.
+    /// Whether the keys should be downloaded early, because a token matched no key or the last download failed.
     is_outdated: AtomicBool,
     audiences: Vec<String>,
     issuer: Option<String>,
@@ -72,7 +77,8 @@ pub struct Jwks {
 }
 
 impl Jwks {
-    /// Reads the keys. If a provider does not answer, [`Jwks::renew`] asks it again. Blocks.
+    /// Creates a validator and loads the provider's keys. Blocks. An unreadable key file is an error, but a
+    /// failed download is only logged, and [`JwksValidator::refresh`] retries it.
     pub fn load(settings: ListenerSettings<'_>) -> Result<Self, String> {
         let (setting, url) = settings.find("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
         let audiences = list(settings.text("sasl.oauthbearer.expected.audience").unwrap_or_default());
@@ -92,16 +98,17 @@ impl Jwks {
         };
         match (jwks.read(), &jwks.source) {
             (Err(why), Source::File(_)) => return Err(why),
-            // The provider may start together with this node, or even need it.
+            // The provider may be starting at the same time as this node, or may even depend on it.
             (Err(why), Source::Http(..)) => {
-                tracing::warn!("{why}; authentication by OAUTHBEARER waits until it gives its keys");
+                tracing::warn!("{why}; OAUTHBEARER authentication is unavailable until the provider's keys are loaded");
             }
             (Ok(()), _) => {}
         }
         Ok(jwks)
     }
 
-    /// Reads the keys again: a file each time, an address when that is due. After an error the old keys stay. Blocks.
+    /// Reloads the provider's keys: from a file on every call, from a URL only when a download is due. On
+    /// error, the previous keys remain in use. Blocks.
     pub fn renew(&self) -> Result<(), String> {
         let mut asked_at = self.asked_at.lock();
         let pause = if !self.has_keys() {
@@ -134,10 +141,11 @@ impl Jwks {
         Ok(())
     }
 
-    /// The claims of a token with the right signature, issuer and audience.
+    /// Verifies a token's signature, issuer and audience, and returns its claims. Does not check the expiry.
     fn claims(&self, token: &str) -> Result<Value, String> {
         let claims = jwt::verified_claims(token, &self.keys.read()).map_err(|error| {
-            // The provider may have a new key. A token without a key id shows that only by its signature.
+            // The provider may have rotated its keys. For a token without a key id, a wrong signature is the
+            // only sign of that.
             if matches!(error, TokenError::NoKey { .. } | TokenError::WrongSignature) {
                 self.is_outdated.store(true, Relaxed);
             }
@@ -185,7 +193,9 @@ impl BearerValidator for Jwks {
     }
 }
 
-/// A provider writes `null` or an empty text for an attribute that an account lacks. Such a token must not count as unbound.
+/// Returns the key to which the token's `KEY_CLAIM` claim binds it, or `None` if the claim is absent. A `null`
+/// or empty claim is an error: providers emit these for accounts that lack the attribute, and such a token must
+/// not be treated as unbound.
 fn bound_key(claims: &Value) -> Result<Option<String>, String> {
     match claims.get(KEY_CLAIM) {
         None => Ok(None),
@@ -197,13 +207,13 @@ fn bound_key(claims: &Value) -> Result<Option<String>, String> {
     }
 }
 
-/// Gives a client its tokens: from a file, or for its client credentials (RFC 6749).
+/// Supplies a client with OAuth tokens, either from a file or through the client credentials grant (RFC 6749).
 #[derive(Debug)]
 pub(crate) struct TokenEndpoint {
     source: Source,
     credentials: Secret,
     scope: Option<String>,
-    /// The last token, and until when it is used.
+    /// The most recent token and the time until which it is reused, which is half of its lifetime.
     kept: Mutex<Option<(Secret, Instant)>>,
 }
 

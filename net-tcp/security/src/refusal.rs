@@ -1,4 +1,4 @@
-//! Says in words why a certificate is refused.
+//! Diagnoses why a certificate was rejected, and produces a readable explanation.
 
 use crate::certificate::{hosts, is_authority, parse, shown, untimely};
 use crate::signature::{SUPPORTED, unsupported_key, unsupported_signature};
@@ -8,11 +8,12 @@ use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError as Fault, Error};
 use x509_parser::prelude::X509Certificate;
 
-/// So many certificates of a chain are searched for the cause.
+/// The maximum number of certificates in a chain that are examined for the cause of a rejection.
 const CHAIN_MAX: usize = 8;
 
 impl Tls {
-    /// Why a certificate is refused that came with these intermediate ones.
+    /// Explains why verification of the certificate `der`, presented with the intermediate certificates
+    /// `issuers`, failed with `error`.
     pub(crate) fn reason(
         &self,
         der: &CertificateDer<'_>,
@@ -54,7 +55,8 @@ impl Tls {
         }
     }
 
-    /// Follows the issuers by their names, and looks for a signature that cannot count.
+    /// Walks up the certificate chain by issuer name, and describes the first unsupported key, unsupported
+    /// signature algorithm or issuer that is not a CA. Returns `None` if it finds no such cause.
     fn cause_in_chain(&self, leaf: &X509Certificate<'_>, issuers: &[CertificateDer<'_>]) -> Option<String> {
         let candidates = self.trusted.iter().chain(issuers.iter().take(CHAIN_MAX));
         let candidates = Vec::from_iter(candidates.filter_map(|der| parse(der).ok()));

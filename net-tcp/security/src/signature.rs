@@ -1,4 +1,5 @@
-//! Checks signatures with the key of a certificate that webpki does not read, and names algorithms in words.
+//! Verifies signatures with the keys of certificates that webpki cannot parse, and names unsupported algorithms
+//! for error messages.
 
 use rustls::pki_types::SignatureVerificationAlgorithm;
 use x509_parser::asn1_rs::Oid;
@@ -6,11 +7,11 @@ use x509_parser::prelude::X509Certificate;
 use x509_parser::public_key::PublicKey as ParsedKey;
 use yasna::models::TaggedDerValue;
 
-/// What ring can check, for messages.
+/// A description of the signature algorithms that ring can verify, for error messages.
 pub(crate) const SUPPORTED: &str = "RSA from 2048 bits with SHA-256, SHA-384 or SHA-512, ECDSA on P-256 or P-384 with \
                                     SHA-256 or SHA-384, and Ed25519";
 
-/// Signature algorithms that people meet and that ring lacks.
+/// The OID and name of each signature algorithm that occurs in practice but that ring does not support.
 const UNSUPPORTED_SIGNATURES: [(&str, &str); 9] = [
     ("1.2.840.113549.1.1.4", "RSA and MD5"),
     ("1.2.840.113549.1.1.5", "RSA and SHA-1"),
@@ -43,7 +44,7 @@ impl PublicKey {
         parsed.ok()
     }
 
-    /// Whether the owner of this key has signed the message with this algorithm.
+    /// Whether `signature` is a valid signature of `message` for this public key and `algorithm`.
     pub(crate) fn has_signed(
         &self,
         algorithm: &dyn SignatureVerificationAlgorithm,
@@ -54,7 +55,8 @@ impl PublicKey {
         is_for_this_key && algorithm.verify_signature(&self.bits, message, signature).is_ok()
     }
 
-    /// Whether the owner of this key has signed a certificate, with one of these algorithms.
+    /// Whether the certificate `der` carries a valid signature for this public key, made with one of
+    /// `algorithms`.
     pub(crate) fn has_issued(&self, der: &[u8], algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
         let parts = yasna::parse_der(der, |from| {
             from.read_sequence(|fields| {
@@ -73,12 +75,12 @@ impl PublicKey {
     }
 }
 
-/// The algorithm that signed a certificate, if ring is known to lack it.
+/// Returns the name of the algorithm that signed a certificate, if ring is known not to support it.
 pub(crate) fn unsupported_signature(certificate: &X509Certificate<'_>) -> Option<&'static str> {
     name_in(&UNSUPPORTED_SIGNATURES, &certificate.signature_algorithm.algorithm)
 }
 
-/// The kind of a certificate's key, if ring is known to lack it.
+/// Describes a certificate's key type, such as `P-521` or a short RSA key, if ring is known not to support it.
 pub(crate) fn unsupported_key(certificate: &X509Certificate<'_>) -> Option<String> {
     let key = certificate.public_key();
     if let Ok(ParsedKey::RSA(rsa)) = key.parsed() {
@@ -90,7 +92,8 @@ pub(crate) fn unsupported_key(certificate: &X509Certificate<'_>) -> Option<Strin
 }
 
 fn name_in(names: &[(&str, &'static str)], oid: &Oid<'_>) -> Option<&'static str> {
-    /// Longer than any in the tables. A stranger chooses the length, and the cost of the text grows with it.
+    /// The maximum length of an OID to look up; all OIDs in the tables are shorter. An unauthenticated peer
+    /// controls the length, and the cost of formatting grows with it.
     const OID_BYTES_MAX: usize = 32;
     if oid.as_bytes().len() > OID_BYTES_MAX {
         return None;

@@ -1,4 +1,4 @@
-//! A TCP connection with or without TLS.
+//! A TCP connection with optional TLS, for both clients and listeners.
 
 use crate::check::Check;
 use crate::tls::Tls;
@@ -16,20 +16,24 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a refused client has to read why. Closing with unread bytes would reset the connection.
+/// How long the socket stays open after a failed handshake, so that the client can read the TLS alert. Closing
+/// with unread bytes would reset the connection.
 const LINGER: Duration = Duration::from_millis(200);
-/// What one system call reads, and what is encrypted for one that writes.
+/// The size of the read buffer below TLS, which one system call can fill.
 pub(crate) const READ_BYTES: usize = 120 << 10;
+/// The maximum amount of data that rustls encrypts and buffers for one write system call.
 pub(crate) const WRITE_BYTES: usize = 256 << 10;
-/// A whole record of TLS.
+/// The minimum size of a read that marks a connection as busy. Equals one full TLS record.
 const BUSY_BYTES_MIN: usize = 16 << 10;
 
-/// The socket below TLS. rustls asks for 4 KiB at a time, so more is read ahead. A silent connection holds no buffer.
+/// The TCP stream below TLS, with a read buffer because rustls reads only 4 KiB at a time. An idle connection
+/// frees the buffer.
 struct Wire {
-    /// `None` only while it moves to another runtime.
+    /// The TCP socket. `None` only while the socket is being moved to another runtime.
     stream: Option<TcpStream>,
     ahead: BytesMut,
-    /// The last read was long, so the buffer is kept for the next one, until [`Stream::release`].
+    /// Whether the last read was large. If so, the buffer stays allocated for the next read, until
+    /// [`Stream::release`] is called.
     is_busy: bool,
 }
 
@@ -70,7 +74,7 @@ impl AsyncRead for Wire {
     }
 }
 
-/// A connection whose handshake is complete.
+/// A TLS connection whose handshake is complete.
 struct Secured {
     stream: TlsStream<Wire>,
     check: Arc<Check>,
@@ -81,14 +85,15 @@ impl Secured {
         Box::new(Self { stream: stream.into(), check })
     }
 
-    /// Reads as many records as there are.
+    /// Decrypts as many TLS records into `buf` as are available and fit.
     fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let at_first = buf.remaining();
         loop {
             let room = buf.remaining();
             match Pin::new(&mut self.stream).poll_read(cx, buf) {
                 Poll::Ready(Ok(())) if (1..room).contains(&buf.remaining()) => {}
-                // Many clients close without saying so. Frames have lengths, so nothing is cut off unnoticed.
+                // Many clients close without sending close_notify. Frames are length-prefixed, so truncation is
+                // still detected.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return Poll::Ready(Ok(()));
                 }
@@ -103,12 +108,15 @@ impl Secured {
 }
 
 impl Drop for Secured {
-    /// OpenSSL reports an error for an end that was not announced.
+    /// Sends a TLS close_notify on a best-effort basis, because OpenSSL peers report an error if the connection
+    /// ends without one.
     fn drop(&mut self) {
         let _ = Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));
     }
 }
 
+/// The state of a `MaybeTlsStream`. `Plain` never changes. A server-side TLS socket starts in `Accepting`, and
+/// its handshake moves it to `Tls` or `Failed`. A client-side TLS socket starts in `Tls`.
 enum State {
     Plain(TcpStream),
     Accepting(Pin<Box<dyn Future<Output = io::Result<Box<Secured>>> + Send>>),
@@ -116,7 +124,7 @@ enum State {
     Failed,
 }
 
-/// See the [module](self).
+/// A TCP connection that is either plaintext or encrypted with TLS.
 pub struct Socket(State);
 
 impl std::fmt::Debug for Socket {
@@ -126,12 +134,12 @@ impl std::fmt::Debug for Socket {
 }
 
 impl Socket {
-    /// Without TLS.
+    /// Wraps a TCP stream without TLS.
     pub const fn plain(stream: TcpStream) -> Self {
         Self(State::Plain(stream))
     }
 
-    /// The side that was connected to. The handshake runs when the socket is first used.
+    /// Wraps an accepted TCP stream in server-side TLS. The handshake runs when the socket is first used.
     pub fn accept(tls: Arc<Tls>, stream: TcpStream) -> Self {
         Self(State::Accepting(Box::pin(async move {
             timeout(HANDSHAKE_TIME_MAX, accept(&tls, stream)).await.unwrap_or_else(|_| {
@@ -143,7 +151,8 @@ impl Socket {
         })))
     }
 
-    /// The side that connects. The certificate has to be for `host`; without one, the name is not checked.
+    /// Performs the client-side TLS handshake on `stream`. If host name verification is enabled, the server's
+    /// certificate must be valid for `host`; `None` skips that check.
     pub async fn connect(tls: &Arc<Tls>, host: Option<&str>, stream: TcpStream) -> io::Result<Self> {
         let name = match host {
             Some(host) => ServerName::try_from(host.to_owned()).map_err(io::Error::other)?,
@@ -163,7 +172,7 @@ impl Socket {
         Ok(Self(State::Secured(Secured::new(stream, check))))
     }
 
-    /// The socket itself, if it has no TLS.
+    /// Returns the underlying TCP stream, or `None` if the connection uses TLS.
     pub const fn without_tls(&self) -> Option<&TcpStream> {
         match &self.0 {
             State::Plain(stream) => Some(stream),
@@ -171,7 +180,7 @@ impl Socket {
         }
     }
 
-    /// Whether the first bytes that arrive begin so. They stay unread.
+    /// Waits for the first incoming bytes and returns whether they start with `start`. Does not consume them.
     pub async fn begins_with<const N: usize>(&mut self, start: [u8; N]) -> io::Result<bool> {
         std::future::poll_fn(|cx| self.poll_ready(cx)).await?;
         let mut first = [0; N];
@@ -200,7 +209,7 @@ impl Socket {
         Poll::Ready(Ok(match &mut self.0 {
             State::Plain(stream) => stream,
             State::Secured(secured) => &mut secured.stream,
-            _ => unreachable!("it is ready"),
+            _ => unreachable!("the handshake is complete"),
         }))
     }
 }
@@ -237,12 +246,12 @@ impl AsyncRead for Socket {
         match &mut self.0 {
             State::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
             State::Secured(secured) => secured.poll_read(cx, buf),
-            _ => unreachable!("it is ready"),
+            _ => unreachable!("the handshake is complete"),
         }
     }
 }
 
-/// Hands all writing on to a type's `writer`.
+/// Implements `AsyncWrite` for a type by delegating to the stream that its `writer` method returns.
 macro_rules! writes {
     ($type:ty) => {
         impl AsyncWrite for $type {

@@ -1,4 +1,5 @@
-//! From the settings `ssl.*` to what a handshake needs.
+//! Loads the keys, trust store, protocol versions and cipher suites for TLS handshakes from the `ssl.*`
+//! settings, and reloads them when they change.
 
 use crate::certificate::{date, is_authority, parse, title, untimely};
 use crate::check::{Check, check_host};
@@ -23,33 +24,38 @@ use std::sync::Arc;
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 const CHECKED: &str = "loading has checked that a cipher fits a version";
 
-/// Whose certificates count as those of nodes, beside those with the node's own subject. Clients may have the same issuer.
+/// Defines which certificates identify a cluster node, in addition to those with this node's own subject. A
+/// trusted issuer is not sufficient, because clients may have the same issuer.
 #[derive(Clone, Debug, Default)]
 pub struct Nodes {
-    /// `super.users`
+    /// The principals in `super.users`. A certificate that maps to one of them is accepted as a node's.
     pub principals: Vec<String>,
-    /// The hosts of the controllers, where every client has all rights anyway. With ACLs this is empty: a client's
-    /// certificate may list such a host, too.
+    /// The controllers' host names. A certificate that is valid for one of them is accepted as a node's. Filled
+    /// only without ACLs, when every client has all permissions anyway, because a client's certificate may list
+    /// such a host too.
     pub hosts: Vec<String>,
-    /// Whether nodes prove themselves by a login. Then the node that calls needs no certificate.
+    /// Whether nodes authenticate to each other with SASL. If so, the connecting node needs no client
+    /// certificate.
     pub must_log_in: bool,
 }
 
-/// Who speaks TLS.
+/// The kind of endpoint that uses a TLS configuration. It determines which stores are required and how peers
+/// are verified.
 #[derive(Clone, Debug)]
 pub enum Role {
-    /// A client, with a certificate or without.
+    /// A TLS client, with or without a client certificate.
     Client,
-    /// A listener for clients, or the admin port.
+    /// A listener for Kafka clients, or the admin port.
     Listener,
-    /// An HTTP port that requests certificates, and judges them as the listener of this name does.
+    /// An HTTP port that requests client certificates, and verifies them with the trust settings of the named
+    /// listener.
     TrustingAs(String),
-    /// A node towards other nodes, in both directions.
+    /// A node on connections to and from other nodes, where it acts as both client and server.
     Node(Nodes),
 }
 
 impl Role {
-    /// The settings that name the trust store.
+    /// Returns the listener settings from which this role reads its trust store.
     fn trusting<'a>(&'a self, settings: ListenerSettings<'a>) -> ListenerSettings<'a> {
         match self {
             Self::TrustingAs(listener) => settings.of(listener),
@@ -69,19 +75,21 @@ impl Role {
     }
 }
 
-/// Keys, trust and ciphers, as they were at one moment.
+/// An immutable snapshot of an endpoint's TLS configuration: its key, trust store, protocol versions and cipher
+/// suites.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub(crate) role: Role,
-    /// The key with its certificates, and where they came from.
+    /// This endpoint's private key and certificate chain, with the settings and files that they came from, for
+    /// error messages. `None` for a client without a certificate.
     identity: Option<(Arc<CertifiedKey>, String)>,
-    /// All entries of the trust store.
+    /// All certificates in the trust store.
     pub(crate) trusted: Vec<CertificateDer<'static>>,
-    /// Those of them that may issue certificates.
+    /// The trust store's CA certificates, that is, the entries that may issue other certificates.
     pub(crate) authorities: Vec<CertificateDer<'static>>,
-    /// The authorities in the form that webpki needs.
+    /// The trust store's CA certificates, converted to webpki's trust anchors.
     pub(crate) roots: Arc<RootCertStore>,
-    /// What a client is told when it is asked for a certificate.
+    /// The acceptable issuer names that the server sends to a client in its certificate request.
     pub(crate) issuer_names: Vec<DistinguishedName>,
     pub(crate) trust_origin: String,
     pub(crate) provider: Arc<CryptoProvider>,
@@ -89,12 +97,14 @@ pub struct Tls {
     pub(crate) client_auth: ClientAuth,
     pub(crate) checks_host: bool,
     pub(crate) rules: MappingRules,
-    /// Seals the tickets with which a listener's clients resume their sessions. New keys or settings make all of them void.
+    /// Encrypts the session tickets with which a listener's clients resume TLS sessions. Reloading the keys or
+    /// settings invalidates all tickets. `None` for clients and for connections between nodes.
     tickets: Option<Arc<dyn ProducesTickets>>,
 }
 
 impl Tls {
-    /// Reads the stores. An error names the setting and the file.
+    /// Loads the TLS configuration for `role`, and reads its key store and trust store. An error message names
+    /// the setting and the file at fault.
     pub fn load(settings: ListenerSettings<'_>, role: Role) -> Result<Arc<Self>, String> {
         let identity = Store::load(settings, &KEYS)?.map(identity).transpose()?;
         if identity.is_none() && !matches!(role, Role::Client) {
@@ -102,7 +112,8 @@ impl Tls {
         }
         let client_auth = role.client_auth(settings);
         let trust_store = Store::load(role.trusting(settings), &TRUSTED)?;
-        // Anybody gets a certificate of a public authority for admin.example.org, which a rule may shorten to admin.
+        // Anyone can obtain a certificate for admin.example.org from a public CA, and a mapping rule might
+        // shorten that to admin.
         let needs_whole_names = trust_store.is_none() && matches!(role, Role::Node(_));
         let (trusted, trust_origin) = match trust_store {
             Some(store) => (store.certificates, store.origin),
@@ -110,7 +121,8 @@ impl Tls {
                 rustls_native_certs::load_native_certs().certs,
                 "the system's trust store (ssl.truststore.location names another)".to_owned(),
             ),
-            // As in Kafka, the system's authorities count. A node must also be able to call itself.
+            // As in Kafka, trust the system's CAs. Also trust the node's own certificate, so that it can
+            // connect to itself.
             None if matches!(role, Role::Node(_)) => {
                 let mut trusted = rustls_native_certs::load_native_certs().certs;
                 trusted.extend(identity.iter().map(|(key, _)| key.cert[0].clone()));
@@ -159,7 +171,8 @@ impl Tls {
         self.identity.as_ref()?.0.cert.first()
     }
 
-    /// Judges the own certificate as somebody with the same trust store would.
+    /// Verifies this endpoint's own certificate as a peer with the same trust store would. Succeeds if there is
+    /// no certificate or the trust store is empty.
     fn check_own(self: &Arc<Self>) -> Result<(), String> {
         let Some((key, origin)) = self.identity.as_ref().filter(|_| !self.trusted.is_empty()) else {
             return Ok(());
@@ -172,7 +185,8 @@ impl Tls {
             .map_err(|error| format!("{origin}: {}", check.words(&error)))
     }
 
-    /// Why somebody who connects to this host may refuse the certificate. Their trust may differ from ours, so it is no error.
+    /// Returns a warning if clients that connect to `host` may reject this endpoint's certificate. This is not
+    /// an error, because their trust store may differ from the local one.
     pub fn doubt(self: &Arc<Self>, host: &str) -> Option<String> {
         let (own, (_, origin)) = self.own().zip(self.identity.as_ref())?;
         let wrong_host = |error| {
@@ -185,7 +199,8 @@ impl Tls {
         self.check_own().and_then(|()| check_host(own, host).map_err(wrong_host)).err()
     }
 
-    /// A client that trusts this certificate alone, and shows it, too: for a check of the node from its own machine.
+    /// Derives a client configuration that trusts only this endpoint's own certificate and also presents it.
+    /// Used to check a node's health from its own machine.
     pub fn mirror(&self) -> Arc<Self> {
         let trusted = Vec::from_iter(self.own().cloned());
         Arc::new(Self {
@@ -198,7 +213,8 @@ impl Tls {
         })
     }
 
-    /// The own certificate in words, and the second since 1970 at which it expires.
+    /// Returns a description of this endpoint's certificate and its expiry time in seconds since the Unix
+    /// epoch, or `None` if there is no certificate.
     pub fn certificate(&self) -> Option<(String, i64)> {
         let expires = parse(self.own()?).ok()?.validity().not_after;
         Some((format!("{}, valid until {}", title(self.own()?), date(expires)), expires.timestamp()))
@@ -216,7 +232,7 @@ impl Tls {
             .with_client_cert_verifier(check)
             .with_cert_resolver(self.resolver().expect("only clients lack a key"));
         config.ignore_client_order = true;
-        // A client keeps its session in a ticket, so the listener stores nothing for it.
+        // Clients store their sessions in tickets, so the listener needs no session cache.
         config.send_tls13_tickets = usize::from(self.tickets.is_some());
         if let Some(tickets) = &self.tickets {
             config.ticketer = tickets.clone();
@@ -237,9 +253,10 @@ impl Tls {
     }
 }
 
-/// The names by which Java chooses among its keys: it shows only one whose chain has such an issuer.
+/// Returns the issuer names for the server's certificate request. A Java client presents only a certificate
+/// whose chain contains one of these issuers.
 fn issuer_names(trusted: &[CertificateDer<'_>]) -> Vec<DistinguishedName> {
-    // Java refuses a message of the handshake above 32 KiB. Without any names, a client may show any certificate.
+    // Java rejects handshake messages above 32 KiB. An empty list allows the client to present any certificate.
     const BYTES_MAX: usize = 24 << 10;
     let mut names = Vec::new();
     for parsed in trusted.iter().filter_map(|der| parse(der).ok()) {
@@ -289,7 +306,7 @@ fn provider(
     let mut provider = crate::cryptography();
     let suites = &mut provider.cipher_suites;
     suites.retain(|suite| versions.contains(&suite.version()));
-    // The cheapest where processors have AES.
+    // Prefer AES-128, which is the fastest on CPUs with AES instructions.
     suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
     if let Some(wanted) = settings.text("ssl.cipher.suites") {
         let known = std::mem::take(suites);
@@ -304,23 +321,26 @@ fn provider(
     Ok(provider)
 }
 
-/// A [`Tls`] that follows its files and settings. Connections keep the one with which they began.
+/// Holds a [`TlsContext`] that can be reloaded when its files or settings change. Existing connections continue
+/// with the context that they started with.
 #[derive(Debug)]
 pub struct Renewable(Mutex<(Arc<Tls>, Vec<Option<Secret>>)>);
 
 impl Renewable {
-    /// As [`Tls::load`].
+    /// Loads the initial TLS context with [`TlsContext::load`], and remembers its inputs to detect later
+    /// changes.
     pub fn load(settings: ListenerSettings<'_>, role: Role) -> Result<Self, String> {
         let sources = sources(settings, &role);
         Ok(Self(Mutex::new((Tls::load(settings, role)?, sources))))
     }
 
-    /// What a new connection uses.
+    /// Returns the TLS context to use for a new connection.
     pub fn current(&self) -> Arc<Tls> {
         self.0.lock().0.clone()
     }
 
-    /// Loads again if anything has changed, and says whether it has. After an error the old keys stay. Blocks.
+    /// Reloads the TLS context if a setting or a store file has changed, and returns whether it did. On error,
+    /// the previous context remains in use. Blocks.
     pub fn renew(&self, settings: ListenerSettings<'_>) -> Result<bool, String> {
         let sources = sources(settings, &self.current().role);
         if self.0.lock().1 == sources {
@@ -332,7 +352,8 @@ impl Renewable {
     }
 }
 
-/// All that a load depends on. Contents are compared, because copies and links may keep the time of a file.
+/// Returns all setting values and file contents from which a TLS context is loaded, for change detection.
+/// Contents are compared because copies and links may preserve a file's modification time.
 fn sources(settings: ListenerSettings<'_>, role: &Role) -> Vec<Option<Secret>> {
     let mut sources = sources_of_listener(settings);
     if let Role::TrustingAs(listener) = role {

@@ -1,8 +1,9 @@
-//! Certificates of X.509 version 1. `openssl x509 -req` makes them up to OpenSSL 3.1, and so do the usual scripts for Kafka.
+//! Verifies X.509 version 1 certificates. `openssl x509 -req` creates them up to OpenSSL 3.1, and so do the
+//! usual setup scripts for Kafka.
 //!
-//! webpki reads only version 3, so this module finds their path to the trust store (RFC 5280, 6.1). Such a certificate has
-//! no extensions, and never counts as the issuer of another. Where an issuer has a constraint that is not checked here, the
-//! certificate is refused.
+//! webpki parses only version 3, so this module validates their certification path to the trust store (RFC
+//! 5280, 6.1). A version 1 certificate has no extensions, and is never accepted as an intermediate issuer. If
+//! an issuer has a constraint that this module does not check, the certificate is rejected.
 
 use crate::certificate::{is_authority, parse, untimely};
 use crate::signature::PublicKey;
@@ -11,14 +12,15 @@ use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use rustls::{CertificateError as Fault, DigitallySignedStruct};
 use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
 
-/// The other side chooses its intermediate certificates, and each may cost a check of a signature at each step.
+/// The maximum number of intermediate certificates to consider. The peer supplies them, and each can cost one
+/// signature verification per step of the path.
 const INTERMEDIATES_MAX: usize = 6;
 
 pub(crate) fn is_version1(der: &[u8]) -> bool {
     parse(der).is_ok_and(|parsed| parsed.version() == X509Version::V1)
 }
 
-/// Checks that one of the authorities has issued the certificate, directly or through intermediate ones.
+/// Verifies that one of `authorities` issued the certificate `der`, directly or through `intermediates`.
 pub(crate) fn verify(
     der: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
@@ -41,7 +43,7 @@ pub(crate) fn verify(
         {
             return Ok(());
         }
-        // Only the trust store can vouch for an authority of version 1.
+        // A version 1 issuer is accepted only if it is in the trust store.
         let is_next =
             |issuer: X509Certificate<'_>| issuer.version() == X509Version::V3 && has_issued(&issuer);
         let next = intermediates.iter().find(|issuer| parse(issuer).is_ok_and(is_next));
@@ -56,7 +58,8 @@ fn may_issue(issuer: &X509Certificate<'_>, intermediates_below: usize) -> bool {
             constraints.path_len_constraint.is_none_or(|max| intermediates_below <= max as usize)
         }
         ParsedExtension::KeyUsage(_) => true,
-        // A certificate without extensions serves both uses.
+        // A certificate without extensions is valid for both client and server authentication, so its issuer
+        // must allow both.
         ParsedExtension::ExtendedKeyUsage(usage) => usage.any || (usage.client_auth && usage.server_auth),
         ParsedExtension::NameConstraints(_) | ParsedExtension::ParseError { .. } => false,
         _ => !extension.critical,
@@ -64,7 +67,8 @@ fn may_issue(issuer: &X509Certificate<'_>, intermediates_below: usize) -> bool {
     is_authority(issuer) && issuer.extensions().iter().all(is_met)
 }
 
-/// Whether the owner of the certificate's key has signed a message of the handshake of TLS 1.2.
+/// Whether `signed` is a valid signature of a TLS 1.2 handshake message for the public key in the certificate
+/// `der`.
 pub(crate) fn has_signed_tls12(
     der: &CertificateDer<'_>,
     message: &[u8],
@@ -72,7 +76,7 @@ pub(crate) fn has_signed_tls12(
     supported: &WebPkiSupportedAlgorithms,
 ) -> bool {
     let Some(key) = parse(der).ok().and_then(|parsed| PublicKey::of(&parsed)) else { return false };
-    // In TLS 1.2 a scheme leaves the curve open, so it may stand for several algorithms.
+    // In TLS 1.2 a signature scheme does not specify the curve, so it can map to several algorithms.
     let of_scheme = supported.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
     of_scheme
         .flat_map(|(_, algorithms)| algorithms.iter())

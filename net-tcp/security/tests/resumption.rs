@@ -1,4 +1,4 @@
-//! A client that comes back resumes its session, and is the same user.
+//! Tests that a reconnecting client resumes its TLS session and is authenticated as the same user.
 
 use highwater_client::Stream;
 use highwater_core::config::ConfigMap;
@@ -13,7 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
-/// A client that keeps its sessions, as Java does.
+/// Builds a TLS client that caches sessions for resumption, as Java clients do. `identity` holds its key and
+/// certificate as PEM.
 #[allow(deprecated, reason = "the product uses ring, too")]
 fn client(authority: &str, own: &str, version: &'static SupportedProtocolVersion) -> TlsConnector {
     let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
@@ -25,7 +26,8 @@ fn client(authority: &str, own: &str, version: &'static SupportedProtocolVersion
     Arc::new(builder.with_client_auth_cert(vec![certificate(own)], key).unwrap()).into()
 }
 
-/// Whether the session was resumed, and the user that the listener sees.
+/// Connects `client` to a listener that uses `server`. Returns whether the TLS session was resumed, and the
+/// user that the listener authenticated.
 async fn meet(server: &Arc<Tls>, client: &TlsConnector) -> (bool, Option<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -38,7 +40,7 @@ async fn meet(server: &Arc<Tls>, client: &TlsConnector) -> (bool, Option<String>
     };
     let calling = async {
         let mut stream = client.connect("localhost".try_into().unwrap(), stream).await.unwrap();
-        // A ticket of TLS 1.3 comes behind the handshake.
+        // In TLS 1.3 the session ticket arrives after the handshake, so read some data to receive it.
         stream.read_exact(&mut [0; 6]).await.unwrap();
         stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)
     };
@@ -65,6 +67,6 @@ async fn a_resumed_session_has_its_user_and_ends_with_the_listeners_keys() {
         let (server, client, user) = (load(), client(&authority, &ada, version), Some("CN=ada".to_owned()));
         assert_eq!(meet(&server, &client).await, (false, user.clone()));
         assert_eq!(meet(&server, &client).await, (true, user.clone()), "{version:?}");
-        assert_eq!(meet(&load(), &client).await, (false, user), "the trust store may be another one now");
+        assert_eq!(meet(&load(), &client).await, (false, user), "a reload invalidates tickets, as the trust store may have changed");
     }
 }

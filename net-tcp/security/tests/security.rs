@@ -1,4 +1,5 @@
-//! Stores that OpenSSL and keytool have made, handshakes that fail, and tokens.
+//! Tests stores created by OpenSSL and keytool, the error messages of failed TLS handshakes, and OAuth token
+//! validation.
 
 use highwater_client::Stream;
 use highwater_core::config::ConfigMap;
@@ -31,7 +32,9 @@ fn load(store: &str, role: Role, more: &[(&str, &str)]) -> Result<Arc<Tls>, Stri
     Tls::load(ListenerSettings::fixed(&all, "SSL"), role)
 }
 
-/// What the server says of the client, and what the client says.
+/// Connects `client` to `server` over TLS and transfers a payload. Returns the user that the server
+/// authenticated, and `"served"` if the client received the payload intact. A side that fails returns its error
+/// message instead.
 async fn meet(server: &Arc<Tls>, client: &Arc<Tls>, host: &str) -> (String, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -190,11 +193,14 @@ async fn a_certificate_counts_only_in_its_time_and_a_client_is_no_node() {
 
 const USUAL_TRUST: (&str, &str) = ("ssl.truststore.location", "tests/files/usual/trust.pem");
 
+/// Loads the key store `usual/{name}.pem`, one of the fixtures that mimic common OpenSSL setups, with only the
+/// TLS `version` enabled (all if empty).
 fn usual(name: &str, role: Role, version: &str) -> Arc<Tls> {
     load(&format!("usual/{name}.pem"), role, &[USUAL_TRUST, ("ssl.enabled.protocols", version)]).unwrap()
 }
 
-/// The server's own certificate has version 1, and its host in the common name.
+/// Only a CA may issue certificates, including X.509 version 1 certificates. The server's own certificate is
+/// version 1 and has its host in the common name.
 #[tokio::test]
 async fn only_authorities_vouch_for_others_in_version_1_too() {
     for version in ["TLSv1.2", "TLSv1.3"] {
@@ -233,7 +239,7 @@ async fn a_node_shows_a_certificate_for_servers_on_both_sides() {
         [("ssl.truststore.location", ""), ("ssl.principal.mapping.rules", "RULE:.*/admin/")];
     let node = load("usual/server-only.pem", Role::Node(Nodes::default()), &without_trust_store).unwrap();
     let met = meet(&node, &node, "localhost").await;
-    assert_eq!(met, ("CN=server-only".to_owned(), "served".to_owned()), "no rule shortens a public name");
+    assert_eq!(met, ("CN=server-only".to_owned(), "served".to_owned()), "mapping rules do not apply with the system's trust store");
 }
 
 #[tokio::test]
@@ -265,7 +271,7 @@ async fn a_listener_names_the_issuers_that_it_trusts() {
     let mut to_server = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let mut server =
         Socket::accept(usual("localhost", Role::Listener, "TLSv1.2"), listener.accept().await.unwrap().0);
-    // In TLS 1.2 the server's first answer is plain text, so the test can read it on its way.
+    // In TLS 1.2 the server's first flight is unencrypted, so the relay can inspect it.
     let relay = async {
         let mut bytes = vec![0; 16 << 10];
         let hello = from_client.read(&mut bytes).await.unwrap();
@@ -277,8 +283,8 @@ async fn a_listener_names_the_issuers_that_it_trusts() {
     tokio::select! {
         biased;
         answer = relay => has(&answer, &["pinned", "p521"]),
-        _ = Socket::connect(&client, None, stream) => panic!("the client gets no answer"),
-        _ = std::future::poll_fn(|cx| server.poll_handshake(cx)) => panic!("the server gets no certificate"),
+        _ = Socket::connect(&client, None, stream) => panic!("the client must not receive a response"),
+        _ = std::future::poll_fn(|cx| server.poll_handshake(cx)) => panic!("the server must not receive a certificate"),
     }
 }
 
@@ -303,7 +309,7 @@ fn a_token_needs_signature_issuer_audience_and_time() {
     ] {
         has(&judge(token, issuer, audience, seconds).unwrap_err(), &[why]);
     }
-    // Other headers, with the algorithms none, HS256 and RS256.
+    // Replace the header with ones for the algorithms none, HS256 and RS256.
     for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJIUzI1NiJ9", "eyJhbGciOiJSUzI1NiJ9"] {
         has(
             &judge(&format!("{header}.{}", token.split_once('.').unwrap().1), "us", "kafka", 2000)

@@ -1,4 +1,4 @@
-//! Key sets and tokens as real OAuth providers have them.
+//! Tests token validation with the key set and token variants that real OAuth providers produce.
 
 use base64::prelude::{BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use highwater_core::config::ConfigMap;

@@ -1,4 +1,5 @@
-//! The work behind a [`Cluster`](super::Cluster), without the type of its [`Dial`]. So it is compiled once, in this crate.
+//! Implements [`Cluster`](super::Cluster): metadata lookups, coordinator discovery and shared broker
+//! connections. The [`Dial`] type is erased, so this code is compiled once, in this crate.
 
 use super::view::View;
 use super::{BrokerAddress, ClusterOptions, Topic};
@@ -21,13 +22,14 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// After which time without an answer another broker is connected to as well.
+/// How long a connection attempt may stay pending before the client also tries the next broker, in parallel.
 const NEXT_AFTER: Duration = Duration::from_millis(300);
 
-/// How long a broker may take for an answer that others can give as well.
+/// How long the client waits for a broker's response before it tries another broker. Applies only to requests
+/// that any broker can serve.
 const ANSWER_SOON: Duration = Duration::from_secs(2);
 
-/// A [`Dial`] as a trait object.
+/// An object-safe version of [`Dial`], which opens connections to brokers.
 pub(super) trait Connect: Send + Sync {
     fn connect<'a>(&'a self, address: &'a BrokerAddress, options: ClientOptions) -> Call<'a, Connection>;
 }
@@ -44,15 +46,18 @@ impl fmt::Debug for dyn Connect {
     }
 }
 
-/// The methods are documented at those of the same name in [`Cluster`](super::Cluster).
+/// The non-generic implementation of [`Cluster`](super::Cluster), which documents the methods of the same name.
+/// Clones share their metadata and connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Brokers {
     inner: Arc<Inner>,
 }
 
+/// The configuration and mutable state that all clones of a `ClusterClient` share.
 #[derive(Debug)]
 struct Inner {
-    /// Whether a `Cluster<D>` is unwind safe depends on `D` alone.
+    /// Opens broker connections. The `AssertUnwindSafe` wrapper ensures that the unwind safety of a
+    /// `Cluster<D>` depends only on `D`.
     dial: AssertUnwindSafe<Arc<dyn Connect>>,
     options: ClusterOptions,
     bootstrap: Vec<BrokerAddress>,
@@ -172,7 +177,8 @@ impl Brokers {
     pub(crate) fn controller(&self) -> Call<'_, Connection> {
         Box::pin(self.retry(|| async {
             self.refresh(Some(&[])).await?;
-            // While a cluster forms the controller has no address yet. Others pass on what is for it.
+            // While a cluster is forming, the controller has no address yet. Other brokers forward requests to
+            // it.
             let controller = self.view().controller_address();
             match controller {
                 Some(address) => self.connection(&address).await,
@@ -185,7 +191,8 @@ impl Brokers {
         Ok(self.any_at().await?.1)
     }
 
-    /// As [`Self::any`], with its address. Whoever is slow to answer soon has company.
+    /// Returns a connection to any broker, with that broker's address. If an attempt takes longer than
+    /// `NEXT_CONNECT_DELAY`, the next candidate is tried in parallel, and the first connection wins.
     fn any_at(&self) -> Call<'_, (BrokerAddress, Connection)> {
         Box::pin(async move {
             let mut candidates = self.view().candidates(&self.inner.bootstrap).into_iter();
@@ -213,15 +220,18 @@ impl Brokers {
                     }
                     Ok(Err(_)) if matches!(failed, ClientError::Security(_)) => {}
                     Ok(Err(error)) => failed = error,
-                    // Next time the others come first.
+                    // The broker is slow to connect, so prefer the others next time.
                     Err(_) => self.view().doubted.extend(latest.take()),
                 }
             }
         })
     }
 
-    /// Asks whichever broker answers, for something that all of them know. One that stands still takes the connection and says
-    /// nothing: then others are asked, and it has its full time only if they are silent, too.
+    /// Sends a request that any broker can serve, and returns the responding broker's address with the
+    /// response.
+    ///
+    /// A hung broker accepts the connection but never responds, so the request moves to another broker after
+    /// `FAILOVER_TIMEOUT`. A broker gets the full request timeout only if no responsive alternative is left.
     pub(super) async fn ask<R: Request + Sync>(
         &self,
         request: &R,
@@ -241,7 +251,7 @@ impl Brokers {
     }
 
     fn doubt(&self, address: BrokerAddress) {
-        tracing::debug!(%address, "no answer yet: another broker is asked");
+        tracing::debug!(%address, "no response yet: trying another broker");
         self.view().doubted.insert(address);
     }
 
@@ -260,7 +270,8 @@ impl Brokers {
         self.view().topics.get(name).cloned()
     }
 
-    /// As [`Self::topic`], but asks once, whatever is known.
+    /// Fetches a topic's metadata from a broker. Unlike [`Self::topic`], it ignores the cache and does not
+    /// retry.
     pub(crate) async fn ask_for_topic(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
         self.refresh(Some(&[name])).await?;
         self.known_topic(name).ok_or(ClientError::kafka(ErrorCode::UnknownTopicOrPartition))
@@ -313,7 +324,7 @@ impl Brokers {
                 return Err(ClientError::kafka(answer.error_code));
             }
             if answer.brokers.is_empty() {
-                // The addresses that are known stay, for when the brokers have started.
+                // Retain the cached broker addresses for use once the brokers have started.
                 return Ok(answer);
             }
             let mut view = self.view();
@@ -348,7 +359,7 @@ impl Brokers {
                 FindCoordinatorRequest { key: key.into(), key_type, coordinator_keys: vec![key.into()] };
             let look = || async {
                 let (_, answer) = self.ask(&request).await?;
-                // Versions before 4 ask for one key and answer in other fields (KIP-699).
+                // Versions before 4 look up a single key and return the result in top-level fields (KIP-699).
                 let (error_code, error_message, node_id, host, port) = match answer
                     .coordinators
                     .into_iter()
@@ -373,7 +384,7 @@ impl Brokers {
                 let mut view = self.view();
                 match &found {
                     Err(error @ ClientError::Kafka(..)) => view.waits.lacks(what.clone(), error),
-                    // What else failed is no trouble of this group.
+                    // Other errors, such as connection failures, are not specific to this coordinator.
                     _ => view.waits.has(&what),
                 }
                 drop(view);
@@ -390,7 +401,7 @@ impl Brokers {
         let connection = self.connect(address, self.inner.options.client.clone()).await?;
         let mut view = self.view();
         match view.connections.get(address) {
-            // Two were made at once: all use the first, so that requests keep their order.
+            // Two tasks connected concurrently. Both use the first connection, so that requests stay in order.
             Some(other) if !other.is_closed() => Ok(other.clone()),
             _ => {
                 view.connections.insert(address.clone(), connection.clone());
@@ -399,15 +410,15 @@ impl Brokers {
         }
     }
 
-    /// Fails with [`ClientError::WrongAddress`] if no broker can be reached where the cluster says that it is. Whoever has
-    /// much patience asks first.
+    /// Fails with [`ClientError::WrongAddress`] if no broker is reachable at its advertised address. The
+    /// producer calls this before it queues records that would otherwise wait for a long timeout.
     pub(crate) fn check_addresses(&self) -> Call<'_, ()> {
         Box::pin(async move {
             let unproven = self.view().unproven();
             let Some(address) = unproven else { return Ok(()) };
             match self.connection(&address).await {
                 Err(error @ ClientError::WrongAddress { .. }) => Err(error),
-                // What else is wrong may pass.
+                // Any other error may be transient.
                 _ => Ok(()),
             }
         })
@@ -438,14 +449,15 @@ impl Brokers {
         self.inner.dial.connect(address, options).await
     }
 
-    /// Makes [`ClientError::WrongAddress`] of a failure to connect, if that is what it shows: a broker answers at an address
-    /// of the caller's, and none of those that it names itself can be reached. Waiting would not help.
+    /// Converts a failure to connect to `advertised` into [`ClientError::WrongAddress`] if a broker responds at
+    /// a bootstrap address while none of the advertised addresses is reachable. Retrying cannot fix that.
+    /// Otherwise returns `error` unchanged.
     async fn blame(&self, told: &BrokerAddress, error: ClientError) -> ClientError {
         let in_doubt = self.view().in_doubt(told).filter(|_| !matches!(error, ClientError::Security(_)));
         let Some((by, mut others)) = in_doubt else { return error };
         let has_metadata = self.view().cluster_id.is_some();
         if !has_metadata {
-            // FindCoordinator names a single broker, which may just have died.
+            // FindCoordinator returns only one broker, which may just have crashed, so fetch the full list.
             let Some(listed) = self.brokers_listed_by(&by).await else { return error };
             others = listed;
             others.retain(|other| other != told);
@@ -455,14 +467,15 @@ impl Brokers {
                 return error;
             }
         }
-        // One that has died since names nobody wrongly.
+        // If the bootstrap broker has gone down too, the failures do not prove that the addresses are wrong.
         if self.view().connections.get(&by).is_none_or(Connection::is_closed) {
             return error;
         }
         ClientError::WrongAddress { told: told.clone(), by, why: Box::new(error) }
     }
 
-    /// The addresses in the metadata of a broker that is connected. `None` if it names none.
+    /// Fetches the advertised addresses of all brokers from the already connected broker at `broker_address`.
+    /// Returns `None` if there is no connection, the request fails or the response lists no brokers.
     async fn brokers_listed_by(&self, by: &BrokerAddress) -> Option<Vec<BrokerAddress>> {
         let connection = self.view().connected(by)?;
         let request = MetadataRequest { topics: Some(Vec::new()), include_age: true, ..Default::default() };
@@ -481,7 +494,7 @@ impl Brokers {
 /// An attempt to connect to a broker.
 type Attempt<'a> = Call<'a, (BrokerAddress, Connection)>;
 
-/// What the first of these that is done came to.
+/// Waits for the first connection attempt to complete, removes it from `attempts` and returns its result.
 async fn first_done(calls: &mut Vec<Attempt<'_>>) -> Result<(BrokerAddress, Connection), ClientError> {
     poll_fn(|cx| {
         for at in 0..calls.len() {

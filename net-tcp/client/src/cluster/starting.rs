@@ -1,4 +1,5 @@
-//! Asks for metadata while brokers start. One that the cluster has not let in yet names no broker, and knows nothing that is current.
+//! Fetches metadata while brokers are still starting. A broker that the controller has not admitted yet lists
+//! no brokers in its Metadata response, and the rest of its metadata is stale.
 
 use super::{AGE_MS_MAX, BrokerAddress, Brokers};
 use crate::{Awaited, ClientError};
@@ -7,7 +8,9 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{MetadataRequest, MetadataResponse};
 
 impl Brokers {
-    /// The first answer of a broker that is not starting. If all that answer are, only a request for no topics gets their answer.
+    /// Returns the first Metadata response from a broker that has finished starting, with that broker's
+    /// address. If every responding broker is still starting, a request with an empty topic list returns such a
+    /// broker's response, and any other request fails with a retriable error.
     pub(super) async fn ask_for_metadata(
         &self,
         request: &MetadataRequest,
@@ -21,7 +24,7 @@ impl Brokers {
             if starting.contains(&by) {
                 break (by, answer);
             }
-            // All others are asked before this one is asked again.
+            // Mark the broker as outdated, so that all other brokers are tried before it is tried again.
             self.view().note_age(by.clone(), i64::MAX);
             starting.push(by);
         };
@@ -36,7 +39,8 @@ impl Brokers {
     }
 }
 
-/// An error after which callers try again.
+/// Builds the retriable error which reports that `broker` is still starting. `age_ms` is the age of that
+/// broker's metadata.
 fn is_starting(broker: &BrokerAddress, age_ms: i64) -> ClientError {
     let why = if age_ms > AGE_MS_MAX {
         format!(

@@ -1,10 +1,11 @@
-//! What the view keeps of answers to Metadata.
+//! Tests how `ClusterState` applies Metadata responses and orders the brokers to query.
 
 use super::view::View;
 use super::*;
 use highwater_protocol::messages::{MetadataResponseBroker, MetadataResponsePartition};
 
-/// What a broker tells: the leader of the one partition, and since which epoch.
+/// Builds a Metadata response with three brokers and a single partition that has the given leader and leader
+/// epoch.
 fn told(leader: i32, epoch: i32) -> MetadataResponse {
     let partition =
         MetadataResponsePartition { leader_id: leader, leader_epoch: epoch, ..Default::default() };
@@ -32,9 +33,9 @@ fn a_broker_that_is_cut_off_does_not_take_what_others_told_back() {
     view.learn(&told(1, 4));
     assert_eq!(leader(&view), Some(BrokerId(2)));
     view.learn(&told(-1, 5));
-    assert_eq!(leader(&view), None, "of the same epoch: nobody leads any more");
+    assert_eq!(leader(&view), None, "an update in the same epoch removes the leader");
     view.learn(&told(3, -1));
-    assert_eq!(leader(&view), Some(BrokerId(3)), "a broker that knows of no epochs is believed");
+    assert_eq!(leader(&view), Some(BrokerId(3)), "metadata without a leader epoch is accepted");
 }
 
 #[test]
@@ -48,7 +49,7 @@ fn a_broker_with_old_metadata_is_asked_last_however_often_topics_are_forgotten()
         assert_eq!(view.candidates(&[]).last(), Some(&cut_off));
     }
     view.note_age(cut_off.clone(), 0);
-    assert_eq!(view.candidates(&[])[0], cut_off, "it hears from a controller again");
+    assert_eq!(view.candidates(&[])[0], cut_off, "the broker's metadata is fresh again");
 }
 
 #[test]
@@ -63,5 +64,5 @@ fn after_a_stale_answer_another_broker_is_asked() {
     };
     let asked = [first(), first(), first(), first(), first()];
     assert_eq!(asked, [1, 2, 3, 9, 1]);
-    assert_eq!(view.candidates(&bootstrap).len(), 4, "all of them, in the end");
+    assert_eq!(view.candidates(&bootstrap).len(), 4, "every broker remains a candidate");
 }

@@ -1,4 +1,4 @@
-//! What a client knows of its cluster, and which broker it asks next.
+//! A client's cached cluster metadata and broker connections, and the order in which it tries brokers.
 
 use super::{AGE_MS_MAX, BrokerAddress, Partition, Topic};
 use crate::connection::Watch;
@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// A client's mutable state for one cluster: cached metadata, broker connections and the health of each broker.
 #[derive(Debug, Default)]
 pub(super) struct View {
     pub(super) cluster_id: Option<String>,
@@ -18,20 +19,25 @@ pub(super) struct View {
     pub(super) brokers: BTreeMap<BrokerId, BrokerAddress>,
     pub(super) topics: BTreeMap<String, Arc<Topic>>,
     pub(super) names: BTreeMap<Uuid, String>,
-    /// What the highest leader epoch told of a partition was, told by whomever: a broker that is cut off from the others
-    /// still answers, with what was true before (KIP-320).
+    /// For each partition, the metadata with the highest leader epoch that any broker has reported. A broker
+    /// that is isolated from the cluster still responds with stale metadata, which must not replace newer
+    /// metadata (KIP-320).
     pub(super) newest: BTreeMap<(Uuid, PartitionIndex), Partition>,
-    /// Rises with every piece of metadata that turned out stale, so that somebody else is asked next.
+    /// Counts how often cached metadata turned out to be stale. Each increment rotates the candidate list, so
+    /// that the next request goes to another broker.
     pub(super) stale: usize,
     pub(super) connections: BTreeMap<BrokerAddress, Connection>,
-    /// Since when no broker could be connected to, and why the first time.
+    /// The time and error of the first failed connection attempt since the last successful one. `None` if no
+    /// attempt has failed since then.
     pub(super) unreached: Option<(Instant, ClientError)>,
-    /// Brokers that did not answer in time, connected or not: asked last.
+    /// Brokers that were too slow to connect or to respond. The client tries them last.
     pub(super) doubted: BTreeSet<BrokerAddress>,
-    /// Brokers whose last metadata were old, the latest last. They may be cut off, so others are asked first.
+    /// Brokers whose last response had metadata older than `AGE_MS_MAX`, with the most recently added last.
+    /// They may be isolated from the cluster, so the client tries other brokers first.
     pub(super) outdated: Vec<BrokerAddress>,
     pub(super) waits: Waits,
-    /// All connections, also those that belong to one caller alone.
+    /// Weak handles to all connections, including dedicated ones, for reporting which responses the client is
+    /// waiting for.
     pub(super) watched: Vec<(BrokerAddress, Watch)>,
 }
 
@@ -45,8 +51,11 @@ impl View {
         self.outdated.extend((age_ms > AGE_MS_MAX).then_some(by));
     }
 
-    /// Whom to ask, in this order: who is connected, beginning with another one each time that an answer was stale,
-    /// then the others. A lone connection may be to a broker that is cut off: every other time it comes last.
+    /// Returns broker addresses in the order in which to try them: connected brokers first, then the others,
+    /// with outdated and unresponsive brokers moved to the end.
+    ///
+    /// Both groups rotate with `stale_count`. A single connection may lead to an isolated broker, so it goes
+    /// after the others on every second rotation.
     pub(super) fn candidates(&mut self, bootstrap: &[BrokerAddress]) -> Vec<BrokerAddress> {
         self.connections.retain(|_, connection| !connection.is_closed());
         let mut connected: Vec<_> = self.connections.keys().cloned().collect();
@@ -75,18 +84,20 @@ impl View {
         candidates
     }
 
-    /// The connection that all calls to an address share, if it stands.
+    /// Returns the shared connection to `address`, if it is open.
     pub(super) fn connected(&self, address: &BrokerAddress) -> Option<Connection> {
         self.connections.get(address).filter(|connection| !connection.is_closed()).cloned()
     }
 
-    /// Whether somebody else could be asked who has not been silent lately.
+    /// Whether a request to `current` can fail over: neither `current` nor at least one other known broker is
+    /// marked unresponsive.
     pub(super) fn has_other(&self, asked: &BrokerAddress, bootstrap: &[BrokerAddress]) -> bool {
         let mut others = self.brokers.values().chain(bootstrap);
         !self.doubted.contains(asked) && others.any(|at| at != asked && !self.doubted.contains(at))
     }
 
-    /// Takes note of which of the partitions that were asked for have no leader.
+    /// Records in `waits` which partitions of the response's topics have no leader, and clears the waits of
+    /// partitions that have one.
     pub(super) fn note_leaders(&mut self, answer: &MetadataResponse) {
         for topic in answer.topics.iter().filter_map(|topic| self.topics.get(topic.name.as_ref()?)) {
             for (index, partition) in &topic.partitions {
@@ -99,7 +110,8 @@ impl View {
         }
     }
 
-    /// The one address that answers, while none of those that were told has.
+    /// Returns the address of an open connection if no open connection uses an advertised address, that is, if
+    /// only bootstrap addresses have worked so far.
     fn answers_elsewhere(&self) -> Option<&BrokerAddress> {
         let is_told = |address: &BrokerAddress| self.brokers.values().any(|told| told == address);
         let mut live = self.connections.iter().filter(|(_, connection)| !connection.is_closed());
@@ -107,12 +119,15 @@ impl View {
         (!is_told(first) && !live.any(|(address, _)| is_told(address))).then_some(first)
     }
 
-    /// An address that was told, if none of them has been of any use yet.
+    /// Returns an advertised broker address to test, if the client's only open connections use addresses that
+    /// are not advertised.
     pub(super) fn unproven(&self) -> Option<BrokerAddress> {
         self.answers_elsewhere().and_then(|_| self.brokers.values().next().cloned())
     }
 
-    /// If the address that a broker was said to have is in doubt: the address that answers, and all others that were told.
+    /// Checks whether `advertised` may be misconfigured: it is a broker's advertised address, and the only open
+    /// connections use unadvertised addresses. If so, returns one such working address and all other advertised
+    /// addresses.
     pub(super) fn in_doubt(&self, told: &BrokerAddress) -> Option<(BrokerAddress, Vec<BrokerAddress>)> {
         let by = self.answers_elsewhere()?.clone();
         let (same, others): (Vec<_>, Vec<_>) =
@@ -120,10 +135,11 @@ impl View {
         (!same.is_empty()).then_some((by, others))
     }
 
-    /// What is known of a partition, now that this was told of it.
+    /// Stores the `reported` metadata of a partition unless a higher leader epoch is already known. Returns the
+    /// metadata that now applies.
     fn newest(&mut self, topic: Uuid, partition: PartitionIndex, told: Partition) -> Partition {
         let known = self.newest.entry((topic, partition)).or_insert(told);
-        // Without an id, or an epoch, a broker is too old to tell what is newer.
+        // Old brokers send no topic id or no leader epoch. Their metadata cannot be ordered, so accept it.
         if topic == Uuid::default()
             || told.leader_epoch == LeaderEpoch::NONE
             || told.leader_epoch >= known.leader_epoch

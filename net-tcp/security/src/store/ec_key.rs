@@ -1,4 +1,5 @@
-//! Private EC keys without their public key. RFC 5915 makes it optional and Java leaves it out, but ring needs it.
+//! Loads EC private keys that omit their public key. RFC 5915 makes the public key optional and Java omits it,
+//! but ring requires it.
 
 use crate::certificate::parse;
 use crate::signature::PublicKey;
@@ -8,7 +9,8 @@ use rustls::sign::SigningKey;
 use std::sync::Arc;
 use yasna::{ASN1Result, BERReaderSeq, Tag, construct_der};
 
-/// Completes the key with the public key of a certificate. ring accepts only the one that belongs to it.
+/// Builds a signing key by pairing an EC private key with the public key of each certificate in turn; ring
+/// accepts only the matching pair. Returns `None` if no certificate matches.
 pub(super) fn with_public_key(
     key: &PrivateKeyDer<'_>,
     certificates: &[CertificateDer<'_>],
@@ -24,7 +26,7 @@ pub(super) fn with_public_key(
     })
 }
 
-/// The ECPrivateKey within a PrivateKeyInfo (RFC 5208).
+/// Extracts the ECPrivateKey structure from a PKCS #8 PrivateKeyInfo (RFC 5208).
 fn unwrap_pkcs8(der: &[u8]) -> ASN1Result<Vec<u8>> {
     yasna::parse_der(der, |from| {
         from.read_sequence(|fields| {
@@ -51,10 +53,10 @@ fn skip_rest(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<()> {
     Ok(())
 }
 
-/// A PrivateKeyInfo with both halves of the key.
+/// Encodes a PKCS #8 PrivateKeyInfo that contains both the private scalar `secret` and the public key.
 fn pkcs8(secret: &[u8], public: &PublicKey) -> Option<Vec<u8>> {
-    // A point is a byte for its form and two coordinates. Older Java writes the secret without its leading zeroes, or
-    // with a sign byte.
+    // A point consists of a format byte and two coordinates. Older Java versions write the private scalar
+    // without leading zeros, or with a sign byte.
     let number_bytes = public.bits.len() / 2;
     let digits = &secret[secret.iter().take_while(|byte| **byte == 0).count()..];
     let mut padded = vec![0; number_bytes.checked_sub(digits.len())?];

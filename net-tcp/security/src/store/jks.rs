@@ -1,4 +1,5 @@
-//! Java's own key store. The crate `jks` allocates by the lengths in a file and misreads passwords beyond Latin-1, so it is read here.
+//! Reads Java's JKS key store format. The `jks` crate is not used, because it allocates according to unchecked
+//! lengths in the file and misreads passwords outside Latin-1.
 
 use super::{Password, Store};
 use bytes::Buf;
@@ -8,7 +9,8 @@ use rustls::pki_types::PrivateKeyDer;
 pub(super) const MAGIC: [u8; 4] = 0xfeed_feed_u32.to_be_bytes();
 const VERSION: u32 = 2;
 const KEY_ENTRY: u32 = 1;
-/// The format puts this between the password and the content, for the checksum.
+/// The fixed phrase that JKS inserts between the password and the content when it computes the store's
+/// checksum.
 const CHECKSUM_WORDS: &[u8] = b"Mighty Aphrodite";
 const DAMAGED: &str = "it begins as JKS, and is cut off or damaged";
 
@@ -20,7 +22,7 @@ pub(super) fn read(
 ) -> Result<(), String> {
     let (content, checksum) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(DAMAGED)?;
     let keys = entries(store, content).ok_or(DAMAGED)?;
-    // Certificates are not encrypted, and Java reads them without a password, too.
+    // Certificates are not encrypted, and Java also reads them without a password.
     if !of_store.text.is_empty() && hash(of_store, &[CHECKSUM_WORDS, content].concat()) != checksum {
         return Err(of_store.refusal("the store"));
     }
@@ -32,7 +34,8 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Takes the certificates, and returns the encrypted keys.
+/// Parses the entries of a JKS file, adds their certificates to `store` and returns the still encrypted private
+/// keys. Returns `None` if the file is malformed.
 fn entries<'a>(store: &mut Store, content: &'a [u8]) -> Option<Vec<&'a [u8]>> {
     let rest = &mut content.strip_prefix(&MAGIC)?.strip_prefix(&VERSION.to_be_bytes())?;
     let mut keys = Vec::new();
@@ -61,7 +64,8 @@ fn hash(password: Password<'_>, data: &[u8]) -> Vec<u8> {
     digest(&SHA1_FOR_LEGACY_USE_ONLY, &Vec::from_iter(password.chain(data.iter().copied()))).as_ref().to_vec()
 }
 
-/// A key lies between a salt and a checksum, masked by a chain of hashes that begins with the salt.
+/// Decrypts a JKS private key; returns `None` if the password is wrong or the data is malformed. The key is
+/// stored between a salt and a checksum, XORed with a SHA-1 hash chain seeded by the salt.
 fn decrypt(key: &[u8], password: Password<'_>) -> Option<Vec<u8>> {
     let protected = yasna::parse_der(key, |from| {
         from.read_sequence(|from| from.next().read_der().and_then(|_algorithm| from.next().read_bytes()))

@@ -1,4 +1,5 @@
-//! Key stores and trust stores. The content of a file decides how it is read, as Java does between JKS and PKCS12.
+//! Loads key stores and trust stores in JKS, PKCS12 and PEM format. The format is detected from the content, as
+//! Java does for JKS and PKCS12.
 
 mod ec_key;
 mod jks;
@@ -15,7 +16,8 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-/// The settings of one kind of store. Beside Java's names stand librdkafka's, which clients may use.
+/// The names of the settings that configure a key store or a trust store. Includes both Java's names and
+/// librdkafka's, which clients may use.
 pub(crate) struct Names {
     texts: &'static [&'static str],
     files: &'static [&'static str],
@@ -37,7 +39,7 @@ pub(crate) const TRUSTED: Names = Names {
     format: "ssl.truststore.type",
 };
 
-/// A password with the name of its setting.
+/// A store or key password, with the name of the setting that supplies it, for error messages.
 #[derive(Clone, Copy)]
 struct Password<'a> {
     setting: &'a str,
@@ -58,17 +60,18 @@ impl<'a> Password<'a> {
     }
 }
 
-/// What the settings of a store hold together.
+/// The private keys and certificates of a key store or trust store, merged from all settings that configure it.
 #[derive(Default)]
 pub(crate) struct Store {
-    /// The settings and files, for messages.
+    /// The settings and files from which the store was loaded, for error messages.
     pub(crate) origin: String,
     keys: Vec<PrivateKeyDer<'static>>,
     pub(crate) certificates: Vec<CertificateDer<'static>>,
 }
 
 impl Store {
-    /// `None` if no setting names one.
+    /// Loads the store that the settings in `names` configure. Returns `None` if none of them specifies a file
+    /// or PEM text.
     pub(crate) fn load(settings: ListenerSettings<'_>, names: &Names) -> Result<Option<Self>, String> {
         let is_known = |format: &str| ["JKS", "PKCS12", "PEM"].contains(&&*format.to_uppercase());
         if let Some((setting, format)) = settings.find(names.format).filter(|(_, format)| !is_known(format)) {
@@ -78,9 +81,9 @@ impl Store {
         let of_key = (names.password == KEYS.password).then(|| Password::of(settings, "ssl.key.password"));
         let all = names.texts.iter().chain(names.files).filter_map(|name| settings.find(name));
         let mut sources = Vec::from_iter(all.filter(|(_, value)| !value.is_empty()));
-        // To librdkafka this word means the system's trust store, which is used where no setting names one.
+        // In librdkafka, "probe" selects the system's trust store, which is also the default here.
         sources.retain(|source| *source != ("ssl.ca.location", "probe"));
-        // A listener's own store replaces the common one, even if one is a file and the other a text.
+        // A listener's own store overrides the common one, even if one is a file and the other is inline text.
         if sources.iter().any(|(setting, _)| setting.starts_with("listener.")) {
             sources.retain(|(setting, _)| setting.starts_with("listener."));
         }
@@ -108,7 +111,8 @@ impl Store {
         Ok(Some(store).filter(|_| !origins.is_empty()))
     }
 
-    /// Without `of_key`, private keys are passed over.
+    /// Detects the format of `bytes`, and adds its certificates and private keys to the store. If
+    /// `key_password` is `None`, as for a trust store, private keys in JKS and PEM are skipped.
     fn read(
         &mut self,
         bytes: &[u8],
@@ -142,7 +146,8 @@ impl Store {
         Ok(())
     }
 
-    /// The private key with its certificate and that one's issuers, in whichever order the store has them.
+    /// Returns the store's single private key with its certificate chain, leaf first. The store may list the
+    /// certificates in any order.
     pub(crate) fn identity(&self) -> Result<CertifiedKey, String> {
         let key = match &self.keys[..] {
             [key] => any_supported_type(key)
@@ -162,7 +167,7 @@ impl Store {
         };
         let mut rest =
             Vec::from_iter(self.certificates.iter().filter_map(|der| Some((der, parse(der).ok()?))));
-        // A renewed certificate may lie beside the old one.
+        // The store may contain both a renewed certificate and the expired one. Prefer the valid one.
         rest.sort_by_key(|(_, parsed)| !parsed.validity().is_valid());
         let mut next =
             rest.iter().position(|(_, parsed)| key.public_key().as_deref() == Some(parsed.public_key().raw));

@@ -1,4 +1,5 @@
-//! PEM text. In a `.properties` file it has lost its line ends, so strict readers do not take it.
+//! Reads keys and certificates from PEM text. PEM embedded in a `.properties` file loses its line breaks, so
+//! strict parsers reject it.
 
 use super::{Password, Store};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -44,7 +45,8 @@ pub(super) fn read(store: &mut Store, text: &str, of_key: Option<Password<'_>>) 
     Ok(())
 }
 
-/// Whether the key could not be opened with any password.
+/// Whether `error` means that the key's encryption scheme is unsupported, as opposed to the password being
+/// wrong.
 fn is_unknown_encryption(error: &p12_keystore::error::Error) -> bool {
     use p12_keystore::error::Error;
     match error {
@@ -54,7 +56,8 @@ fn is_unknown_encryption(error: &p12_keystore::error::Error) -> bool {
     }
 }
 
-/// A PKCS12 archive around an encrypted key (RFC 7292). Its reader has both the encryption of OpenSSL and the older one of Java.
+/// Wraps an encrypted PKCS #8 key in a PKCS12 archive (RFC 7292), because the PKCS12 parser supports both
+/// OpenSSL's encryption and Java's older scheme.
 fn archive_of(key: &[u8]) -> Vec<u8> {
     const DATA: &[u64] = &[1, 2, 840, 113_549, 1, 7, 1];
     const SHROUDED_KEY_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 2];

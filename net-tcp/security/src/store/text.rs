@@ -1,4 +1,5 @@
-//! Turns the stores that a client's settings name into PEM text, for a process that cannot read those files.
+//! Converts the key store and trust store in a client's settings to inline PEM text, for a process that cannot
+//! read the store files.
 
 use super::{KEYS, Names, Store, TRUSTED};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -8,8 +9,8 @@ use rustls::pki_types::PrivateKeyDer;
 
 const LINE_BYTES: usize = 48;
 
-/// Replaces the key store and the trust store in `settings` by unencrypted PEM text, and removes their passwords.
-/// An error names the setting and the file.
+/// Replaces the key store and the trust store in `settings` with unencrypted PEM text, and removes their
+/// passwords. An error message names the setting and the file at fault.
 pub fn inline_stores(settings: &mut ConfigMap) -> Result<(), String> {
     let trusted = Store::load(ListenerSettings::fixed(settings, ""), &TRUSTED)?;
     let identity = Store::load(ListenerSettings::fixed(settings, ""), &KEYS)?;
