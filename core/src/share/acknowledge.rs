@@ -1,4 +1,4 @@
-//! What members say became of their records.
+//! Validates the acknowledgements of share group members and applies them to a [`SharePartition`].
 
 use std::sync::Arc;
 
@@ -12,25 +12,25 @@ use crate::machine::Outbox;
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// What became of a record.
+/// The outcome that a member reports for a record that it acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// There is none at this offset.
+    /// The log contains no record at this offset.
     Gap,
-    /// It is done.
+    /// The member processed the record successfully.
     Accept,
-    /// Somebody else may try.
+    /// The member releases the record for another delivery attempt.
     Release,
-    /// The same for a record that the member did not work on: this delivery does not count.
+    /// The member releases a record that it never processed, so this delivery does not count as an attempt.
     Return,
-    /// Nobody is to try again.
+    /// The member rejects the record, which must not be delivered again.
     Reject,
-    /// The member needs more time (KIP-1222).
+    /// The member extends its lock on the record (KIP-1222).
     Renew,
 }
 
 impl Kind {
-    /// The kind of a number in a request.
+    /// Converts the acknowledge type of a request. Returns `None` for an unknown code.
     pub const fn of(number: i8) -> Option<Self> {
         match number {
             0 => Some(Self::Gap),
@@ -43,32 +43,32 @@ impl Kind {
     }
 }
 
-/// What became of neighbouring records.
+/// A member's acknowledgement of a range of consecutive offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     pub first: Offset,
     pub last: Offset,
-    /// One for all of them, or one for each.
+    /// Either one kind for the entire range, or one kind for each offset.
     pub kinds: Vec<Kind>,
-    /// Why they are not done, if the member says so.
+    /// The reason why processing of the records failed, if the member reported one.
     pub reason: Option<Arc<FailureReason>>,
 }
 
-/// Why an acknowledgement does not hold.
+/// The reason why an acknowledgement was rejected or could not be confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgementError {
-    /// Its ranges make no sense.
+    /// The offset ranges are negative, out of order or overlapping, or do not match the number of kinds.
     Malformed(&'static str),
-    /// The member does not have these records, or not any more.
+    /// The member never acquired these records, or no longer holds their locks.
     NotHeld,
-    /// It asks for more time, and the group gives none (`share.renew.acknowledge.enable`).
+    /// The member tried to renew a lock, but the group disables renewal (`share.renew.acknowledge.enable`).
     NoRenewal,
-    /// It was not stored in time.
+    /// The acknowledgement was not persisted before the timeout.
     NotStored(ErrorCode),
 }
 
 impl AcknowledgementError {
-    /// What the member is told.
+    /// Returns the error code for the response to the member.
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Malformed(_) => ErrorCode::InvalidRequest,
@@ -78,7 +78,7 @@ impl AcknowledgementError {
     }
 }
 
-/// Neighbouring records with the same answer.
+/// A range of consecutive offsets with the same acknowledgement kind and failure reason.
 struct AcknowledgedRange {
     first: Offset,
     last: Offset,
@@ -87,7 +87,7 @@ struct AcknowledgedRange {
 }
 
 impl SharePartition {
-    /// Takes all of a member's acknowledgements, or none.
+    /// Applies a member's acknowledgements atomically: if any is invalid, none is applied.
     pub(super) fn acknowledge(
         &mut self,
         now: Now,
@@ -107,7 +107,8 @@ impl SharePartition {
                 self.acknowledge_run(now, (first, run), kind, reason.as_ref());
             }
         }
-        // SH-02: an answer before the state is stored would be taken back by the next leader
+        // SH-02: reply only after the new state is persisted, or the next leader could undo a confirmed
+        // acknowledgement.
         if guard!(ShareAcknowledgedStored, is_stored) {
             return out.push(Effect::Acknowledged { token, result: Ok(()) });
         }
@@ -148,7 +149,8 @@ impl SharePartition {
         }
     }
 
-    /// Whether the member has everything that it speaks of. What the log has lost meanwhile is left out.
+    /// Checks that `holder` has acquired every record in `ranges` and that any renewal is allowed. Returns the
+    /// ranges without the offsets below the share partition's start, which the log may have deleted meanwhile.
     fn check(
         &self,
         by: Holder,
@@ -171,7 +173,8 @@ impl SharePartition {
     }
 }
 
-/// Cuts acknowledgements into parts with one answer each, as few as there can be: some clients name each record by itself.
+/// Converts acknowledgements into the fewest possible ranges with one kind each. Merging matters because some
+/// clients acknowledge each record separately.
 fn parts(acknowledgements: &[Acknowledgement]) -> Result<Vec<AcknowledgedRange>, AcknowledgementError> {
     let mut parts: Vec<AcknowledgedRange> = Vec::new();
     for Acknowledgement { first, last, kinds, reason } in acknowledgements {

@@ -1,31 +1,34 @@
-//! Who gets which records.
+//! Acquisition: selects the available records of a [`SharePartition`] and locks them for a fetching member.
 
 use super::partition::{SharePartition, count};
 use super::runs::{Fate, Holder, Revision, Run};
 use crate::ids::Offset;
 use crate::time::{Instant, Now};
 
-/// How much a member wants.
+/// The limits on how many records a member acquires with one fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquireLimits {
-    /// The number of records.
+    /// The number of records that the member requests.
     pub records_max: usize,
-    /// Whether it is a limit (KIP-1206). Otherwise the record batch in which it is reached comes whole.
+    /// Whether `records_max` is a hard limit (KIP-1206). If not, the member also acquires the rest of the
+    /// record batch in which the limit is reached.
     pub is_strict: bool,
 }
 
-/// Records that a member has now.
+/// A range of consecutive records that a member has just acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
     pub first: Offset,
     pub last: Offset,
-    /// How often each has been delivered, this time included.
+    /// The delivery count of each record, including this delivery.
     pub deliveries: u16,
 }
 
 impl SharePartition {
-    /// Where to read for a member that wants records: from the first one that is free. `None` while the group has as many as it
-    /// may, or pauses, or as long as its start is not stored.
+    /// Returns the offset at which the shell should read the log for a fetching member: the first acquirable
+    /// record, or else the first offset that is not tracked yet.
+    ///
+    /// Returns `None` while the group is at its lock limit or paused, or until its start offset is persisted.
     pub fn next_read(&self, now: Now) -> Option<Offset> {
         if self.held() >= self.settings.locks_max || self.is_paused(now) || !self.has_begun() {
             return None;
@@ -34,11 +37,14 @@ impl SharePartition {
         Some(free.map_or(self.runs.end(), |(offset, _)| offset))
     }
 
-    /// Whether something that was seen before can be acquired.
+    /// Whether any tracked record can be acquired now. Ignores records that have not been read from the log
+    /// yet.
     pub(super) fn has_free(&self, now: Now) -> bool {
         self.runs.iter().any(|(_, run)| self.is_free(now, run))
     }
 
+    /// Locks acquirable records of `batches` (the first and last offset of each) for `holder`, within `limits`
+    /// and the group's lock limit.
     pub(super) fn acquire(
         &mut self,
         now: Now,
@@ -69,7 +75,8 @@ impl SharePartition {
         acquired
     }
 
-    /// Takes note of records that nobody has had yet. Offsets that the log has no record for are done.
+    /// Starts tracking the new records from `first` to `last` as available. Untracked offsets before `first`
+    /// are a gap in the log and become done.
     fn see(&mut self, first: Offset, last: Offset) {
         let run = |fate| Run { last: Offset::ZERO, fate, deliveries: 0, told_in: Revision::default() };
         if self.runs.end() < first {
@@ -80,13 +87,14 @@ impl SharePartition {
         }
     }
 
-    /// Nobody can have what the log does not have.
+    /// Marks the available offsets from `first` to `last` as done, because the log contains no deliverable
+    /// records there.
     pub(super) fn miss(&mut self, first: Offset, last: Offset) {
         let first = first.max(self.runs.start());
         if first > last {
             return;
         }
-        // The log may have records before these that nobody has had yet.
+        // The log may contain untracked records before `first`, and these must stay available.
         self.see(self.runs.end(), last);
         let free =
             self.runs.within(first, last).filter(|(_, run)| matches!(run.fate, Fate::Available { .. }));
@@ -95,8 +103,10 @@ impl SharePartition {
         }
     }
 
-    /// Takes what is free from `first` to `last`. A record's last delivery goes to its member alone: if it is the one that
-    /// ends consumers, no other record is delivered in vain with it.
+    /// Locks up to `remaining` acquirable records from `first` to `last` for `holder`.
+    ///
+    /// A record on its final delivery attempt is delivered alone: if that record crashes consumers, it wastes
+    /// no attempts of other records. `is_first_range` is true if this fetch has acquired nothing yet.
     fn take(
         &mut self,
         now: Now,

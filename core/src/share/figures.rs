@@ -1,4 +1,5 @@
-//! What operators want to know of a share partition: who has records and for how long, and what went wrong how often.
+//! Statistics of a share partition for operators: locked records, lock ages, pending retries and delivery
+//! counts.
 
 use std::time::Duration;
 
@@ -8,22 +9,22 @@ use super::store::StoredState;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
-/// How a share partition is at one moment. Records that are done are in no figure.
+/// A snapshot of a share partition's statistics. Finished records are not counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareFigures {
-    /// Records that members have.
+    /// The number of records that members have acquired.
     pub held: usize,
-    /// For how long one of them has been held at most; `None` if nobody has any.
+    /// The age of the oldest record lock, or `None` if no record is acquired.
     pub held_longest: Option<Duration>,
-    /// Records that pause before their next attempt.
+    /// The number of records that wait for their retry backoff to end.
     pub pausing: usize,
-    /// When the first of these pauses ends.
+    /// The time until the earliest retry backoff ends, or `None` if no record is backing off.
     pub next_retry: Option<Duration>,
-    /// Records that are given up, and whose dead letters are not stored yet.
+    /// The number of records that the group has given up and whose dead letters are not written yet.
     pub dying: usize,
-    /// How long nobody gets records here, because too many were given up.
+    /// The time until the circuit breaker resumes delivery, or `None` if delivery is not paused.
     pub paused: Option<Duration>,
-    /// How many records were delivered once, how many twice, and so on. Those that nobody has had are not here.
+    /// The number of records for each delivery count. Excludes records that were never delivered.
     pub deliveries: SortedMap<u16, usize>,
 }
 
@@ -52,7 +53,7 @@ impl ShareFigures {
         figures
     }
 
-    /// Of two partitions together.
+    /// Combines these statistics with those of another partition.
     #[must_use]
     pub fn and(mut self, other: &Self) -> Self {
         self.held += other.held;
@@ -73,14 +74,15 @@ fn soonest(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
 }
 
 impl SharePartition {
-    /// How it is now.
+    /// Returns the share partition's current statistics.
     pub fn figures(&self, now: Now) -> ShareFigures {
         ShareFigures { paused: self.pause_left(now), ..ShareFigures::of(self.runs(), now.mono) }
     }
 }
 
 impl StoredState {
-    /// What is known of a partition that nobody reads: which records wait for another attempt, or for a dead letter.
+    /// Returns statistics from the persisted state, for a partition that no member reads. They cover only
+    /// records that await another delivery or a dead letter.
     pub fn figures(&self) -> ShareFigures {
         ShareFigures::of(&self.runs(), Instant::ZERO)
     }

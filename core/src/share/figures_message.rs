@@ -1,10 +1,10 @@
-//! What a share group does with a partition, on its way over the wire.
+//! Converts the statistics of a share partition to and from their wire format.
 
 use crate::share::ShareFigures;
 use highwater_protocol::messages::{ShareAttempts, SharePartitionFigures};
 use std::time::Duration;
 
-/// The same figures in a message.
+/// Converts share partition statistics to their wire format, in which -1 represents an absent duration.
 pub fn told(figures: &ShareFigures) -> SharePartitionFigures {
     let records = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
     let ms =
@@ -24,7 +24,7 @@ pub fn told(figures: &ShareFigures) -> SharePartitionFigures {
     }
 }
 
-/// What a message tells.
+/// Converts the wire format back to share partition statistics.
 pub fn heard(told: &SharePartitionFigures) -> ShareFigures {
     let records = |count: i64| usize::try_from(count).unwrap_or(0);
     let time = |ms: i64| u64::try_from(ms).ok().map(Duration::from_millis);

@@ -1,11 +1,16 @@
-//! What a dead letter says of the record that it is about: Kafka's headers (KIP-1191) and some of ours, all of them text.
+//! Builds and parses the headers of dead letters: Kafka's headers (KIP-1191) and some Highwater extensions. All
+//! values are text.
 //!
-//! The record's own headers come first. A record that was sent back from the dead letters and dies again has the headers of
-//! its earlier death no more, but the number of its [redrives](REDRIVES) and its [first time](RECORD_TIME).
+//! The record's original headers come first. If a redriven record fails again, its new dead letter omits the
+//! headers of the earlier failure, but retains the [redrive count](REDRIVES) and the [original
+//! timestamp](RECORD_TIME).
 //!
-//! Somebody may work on the dead letters, and fail again. Kafka writes a letter about the letter then, without end if that
-//! comes to those who wrote the first. Here a letter about a letter of the same topic tells the newest failure of the same
-//! record, and is the last; and no record comes to a topic of dead letters in which it was before.
+//! A consumer of the dead-letter topic may fail too. Kafka then writes a dead letter for the dead letter, and
+//! loops forever if the same consumers receive the new one. Highwater prevents such loops in two ways:
+//!
+//! - A dead letter that fails into its own topic gets one final dead letter, which reports the latest failure
+//!   of the original record.
+//! - A record never returns to a dead-letter topic that it has already passed through.
 
 use bytes::Bytes;
 
@@ -16,10 +21,10 @@ use crate::batch::{Header, Record};
 use crate::ids::{Offset, PartitionIndex};
 use crate::time::Timestamp;
 
-/// How the names of all headers begin that tell of a death.
+/// The name prefix of all headers that describe why a record was dead-lettered.
 const PREFIX: &str = "__dlq.errors.";
 
-/// The headers that Kafka knows.
+/// The names of the dead-letter headers that Kafka defines (KIP-1191).
 pub(crate) const DEATH_HEADERS: [&str; 6] = [
     "__dlq.errors.topic",
     "__dlq.errors.partition",
@@ -29,72 +34,79 @@ pub(crate) const DEATH_HEADERS: [&str; 6] = [
     "__dlq.errors.message",
 ];
 
-/// When the record was given up, in milliseconds. This one and the others below are ours.
+/// Header with the time at which the group gave the record up, in milliseconds. This header and the following
+/// ones are Highwater extensions.
 const TIME: &str = "__dlq.errors.time";
 
-/// The exit code of the command that failed last.
+/// Header with the exit code of the last command that failed to process the record.
 const EXIT_CODE: &str = "__dlq.errors.exit.code";
 
-/// What the last member said of its failure.
+/// Header with the failure reason that the last member reported.
 const REASON: &str = "__dlq.errors.reason";
 
-/// The letter's topic, and before it those in which the record was a letter, too.
+/// Header with the comma-separated dead-letter topics that the record has passed through, ending with the
+/// current one.
 const PATH: &str = "__dlq.errors.path";
 
-/// The offset of the first letter about the same record, in the same partition.
+/// Header with the offset of the first dead letter for the same record, in the same partition.
 const REPEATS: &str = "__dlq.errors.repeats";
 
-/// How often a record was sent back from the dead letters. It stays with the record, so that one that always dies does not
-/// go round for ever.
+/// Header with the number of times that a record was redriven from a dead-letter topic. It stays on the record,
+/// so that a record that always fails is not redriven forever.
 pub(crate) const REDRIVES: &str = "__dlq.redrives";
 
-/// The time that the record had at first, in milliseconds. Its letter has the time of its writing, and a record that is sent
-/// back that of its sending: retention counts from there.
+/// Header with the record's original timestamp, in milliseconds. Dead letters and redriven records carry the
+/// time of their own write as their timestamp, because retention counts from the timestamp.
 pub(crate) const RECORD_TIME: &str = "__dlq.timestamp";
 
-/// A group in whose offsets earlier releases remember which letters were sent back. They do not expire, and are no lag.
+/// The group whose committed offsets earlier releases use to track redriven dead letters. These offsets never
+/// expire and do not count as lag.
 pub const REDRIVES_GROUP: &str = "highwater-redrive";
 
-/// Where a dead letter comes from.
+/// The source record and failure details that a dead letter's headers describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetterFrom {
     pub topic: String,
     pub partition: PartitionIndex,
     pub offset: Offset,
-    /// The group that has given up.
+    /// The share group that gave the record up.
     pub group_id: String,
-    /// How often the record was delivered.
+    /// The record's delivery count.
     pub deliveries: u16,
-    /// Why it was given up.
+    /// The broker's explanation of why the record was given up.
     pub message: String,
-    /// The exit code of the command that failed last, if it was told.
+    /// The exit code of the last failed command, if the member reported one.
     pub exit_code: Option<i32>,
-    /// What the last member said of its failure, if it said something: text of a user.
+    /// The failure reason that the last member reported, if any. This is user-supplied text.
     pub reason: Option<String>,
-    /// When; `None` in letters of Kafka.
+    /// The time at which the record was given up. `None` in dead letters written by Kafka.
     pub time: Option<Timestamp>,
-    /// The record's own time. Letters without it have it themselves.
+    /// The record's original timestamp. If `None`, the dead letter's own timestamp is the original one.
     pub record_time: Option<Timestamp>,
-    /// How often the record was sent back before.
+    /// The number of times that the record was redriven before this failure.
     pub redrives: u32,
-    /// The first letter about the same record, in the same partition: this one tells of a later failure.
+    /// The offset of the first dead letter for the same record in the same partition, if this dead letter
+    /// reports a later failure.
     pub repeats: Option<Offset>,
 }
 
-/// A record that a group gives up.
+/// A record that a share group gives up, with its location and the group's id.
 #[derive(Clone, Copy, Debug)]
 pub struct GivenUp<'a> {
-    /// Where it lies.
+    /// The topic that contains the record.
     pub topic: &'a str,
-    /// In which partition.
+    /// The partition that contains the record.
     pub partition: PartitionIndex,
-    /// The record itself.
+    /// The record that could not be processed.
     pub record: &'a Record,
     pub group_id: &'a str,
 }
 
-/// The headers of a dead letter in the topic `to`: those of the record, if it `copies_record`, and what became of it. `None` if
-/// the record is a letter itself that was in that topic before: it stays where it is.
+/// Builds the headers of a dead letter for `dead_letter_topic`: the record's original headers if
+/// `include_record_headers` is set, followed by the failure details.
+///
+/// Returns `None` if the record is itself a dead letter and another one would create a loop (see the module
+/// documentation). The caller then writes no dead letter.
 pub fn letter_headers(
     given_up: GivenUp<'_>,
     copies_record: bool,
@@ -144,7 +156,8 @@ pub fn letter_headers(
     Some(own.filter(|header| header.key != RECORD_TIME.as_bytes()).cloned().chain(told).collect())
 }
 
-/// Why a record is given up, in a sentence or two.
+/// Returns one or two sentences that explain why the record was given up, for the `__dlq.errors.message`
+/// header.
 fn message(letter: &Bury, repeats: Option<Offset>) -> String {
     let mut message = match letter.of {
         Death::Rejected => "A member of the group rejected the record.".to_owned(),
@@ -165,8 +178,8 @@ fn message(letter: &Bury, repeats: Option<Offset>) -> String {
     message
 }
 
-/// The topics in which a letter that lies in `topic` was a letter, this one included. A copy that somebody made elsewhere has
-/// been nowhere.
+/// Returns the dead-letter topics that a dead letter in `topic` has passed through, including `topic`. The path
+/// is empty if a user copied the dead letter there from another topic.
 fn path_of(headers: &[Header], topic: &str) -> Vec<String> {
     match text(headers, PATH) {
         Some(path) if path.rsplit(',').next() == Some(topic) => path.split(',').map(str::to_owned).collect(),
@@ -188,7 +201,8 @@ fn number<N: std::str::FromStr>(headers: &[Header], name: &str) -> Option<N> {
     text(headers, name)?.parse().ok()
 }
 
-/// Where a dead letter comes from, and the headers that are the record's own. `None` if it does not say so.
+/// Parses a dead letter's headers into its origin and the record's original headers. Returns `None` if the
+/// headers do not name a source topic, partition and offset.
 pub fn origin_of(headers: &[Header]) -> Option<(LetterFrom, Vec<Header>)> {
     let [topic, partition, offset, group_id, deliveries, message] = DEATH_HEADERS;
     let from = LetterFrom {
@@ -212,7 +226,8 @@ pub fn origin_of(headers: &[Header]) -> Option<(LetterFrom, Vec<Header>)> {
     Some((from, own.cloned().collect()))
 }
 
-/// The headers of a record that is sent back to where it came from. `record_time` is the time that it had there.
+/// Returns the headers for a record that is redriven to its source topic: the original headers, the incremented
+/// redrive count, and the original timestamp `record_time`.
 pub fn redriven(own: Vec<Header>, from: &LetterFrom, record_time: Timestamp) -> Vec<Header> {
     let header = |key: &'static str, value: String| Header {
         key: Bytes::from_static(key.as_bytes()),
@@ -238,7 +253,8 @@ mod tests {
         Record { offset: Offset(offset), timestamp: Timestamp(7), key: None, value: None, headers }
     }
 
-    /// The letter of a record that fails in `topic`, as it lies in `to` at an offset.
+    /// Returns the dead letter, at `offset` of `dead_letter_topic`, for a record that fails in `topic`. Returns
+    /// `None` if loop prevention suppresses it.
     fn fail(record_failed: &Record, topic: &str, to: &str, at: i64) -> Option<Record> {
         let letter = Bury {
             first: record_failed.offset,
@@ -253,7 +269,7 @@ mod tests {
     }
 
     fn origin(letter: &Record) -> LetterFrom {
-        origin_of(&letter.headers).expect("it is a letter").0
+        origin_of(&letter.headers).expect("the record is a dead letter").0
     }
 
     #[test]
@@ -266,8 +282,8 @@ mod tests {
             Bury { first: Offset(3), last: Offset(9), deliveries: 5, of: Death::DeliveredTooOften, why };
         let given_up =
             GivenUp { topic: "orders", partition: PartitionIndex(2), record: &record, group_id: "billing" };
-        let headers = letter_headers(given_up, true, &letter, "dlq", Timestamp(99)).expect("it is the first");
-        let (from, rest) = origin_of(&headers).expect("it says all");
+        let headers = letter_headers(given_up, true, &letter, "dlq", Timestamp(99)).expect("the first failure gets a dead letter");
+        let (from, rest) = origin_of(&headers).expect("the headers contain the origin");
         assert_eq!(
             (from.topic.as_str(), from.partition, from.offset),
             ("orders", PartitionIndex(2), Offset(4))
@@ -278,10 +294,10 @@ mod tests {
         assert_eq!(rest, [header("trace", "7")]);
         let again = redriven(rest, &from, Timestamp(7));
         assert_eq!(again, [header("trace", "7"), header(REDRIVES, "2"), header(RECORD_TIME, "7")]);
-        assert_eq!(origin_of(&again), None, "it is no letter any more");
+        assert_eq!(origin_of(&again), None, "a redriven record is not a dead letter");
         let without =
-            letter_headers(given_up, false, &letter, "dlq", Timestamp(99)).expect("it is the first");
-        assert_eq!(origin_of(&without).expect("it says all").1, []);
+            letter_headers(given_up, false, &letter, "dlq", Timestamp(99)).expect("the first failure gets a dead letter");
+        assert_eq!(origin_of(&without).expect("the headers contain the origin").1, []);
     }
 
     #[test]
@@ -294,29 +310,29 @@ mod tests {
 
     #[test]
     fn a_letter_that_fails_again_gets_one_more_letter_in_its_topic() {
-        let first = fail(&record(4, Vec::new()), "orders", "dlq", 0).expect("a letter");
-        let second = fail(&first, "dlq", "dlq", 1).expect("it tells the newest failure");
+        let first = fail(&record(4, Vec::new()), "orders", "dlq", 0).expect("a dead letter");
+        let second = fail(&first, "dlq", "dlq", 1).expect("a second dead letter reports the latest failure");
         let from = origin(&second);
         assert_eq!((from.topic.as_str(), from.offset, from.repeats), ("orders", Offset(4), Some(Offset(0))));
         assert!(from.message.contains("already, at offset 0"), "{}", from.message);
-        assert!(fail(&second, "dlq", "dlq", 2).is_none(), "it stays where it is");
+        assert!(fail(&second, "dlq", "dlq", 2).is_none(), "no third dead letter is written");
         let own =
-            fail(&record(4, Vec::new()), "orders", "orders", 5).expect("nobody would see why it failed");
-        let again = fail(&own, "orders", "orders", 6).expect("as above");
+            fail(&record(4, Vec::new()), "orders", "orders", 5).expect("a dead letter in the source topic still reports the failure");
+        let again = fail(&own, "orders", "orders", 6).expect("a second dead letter reports the latest failure");
         assert!(fail(&again, "orders", "orders", 7).is_none());
     }
 
     #[test]
     fn letters_do_not_go_round_in_several_topics() {
-        let first = fail(&record(4, Vec::new()), "a", "b", 0).expect("a letter");
-        let second = fail(&first, "b", "c", 0).expect("a letter about a letter");
+        let first = fail(&record(4, Vec::new()), "a", "b", 0).expect("a dead letter");
+        let second = fail(&first, "b", "c", 0).expect("a dead letter for a dead letter");
         assert_eq!((origin(&second).topic.as_str(), origin(&second).offset), ("b", Offset(0)));
-        let third = fail(&second, "c", "a", 9).expect("it was no letter in a");
+        let third = fail(&second, "c", "a", 9).expect("the record was never a dead letter in topic a");
         assert!(fail(&third, "a", "b", 1).is_none());
-        // Somebody copies a letter to where it came from, with all its headers: that is a new record.
+        // A dead letter that a user copies to its source topic, with all its headers, counts as a new record.
         assert!(fail(&first, "a", "b", 1).is_some());
-        // So is one that was sent back.
-        let (from, own) = origin_of(&third.headers).expect("a letter");
+        // A redriven record also counts as a new record.
+        let (from, own) = origin_of(&third.headers).expect("a dead letter");
         assert!(fail(&record(1, redriven(own, &from, Timestamp(7))), "a", "b", 1).is_some());
     }
 }

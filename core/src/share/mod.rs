@@ -1,14 +1,18 @@
 //! Share groups (KIP-932): consumers that divide the records of one partition among themselves.
 //!
-//! [`SharePartition`] is one partition as one share group sees it. It lives beside the partition's leader and decides who
-//! gets which records, for how long, and what becomes of them. It does not read records, and it does not store its state:
-//! the shell reads the log, and the group's state goes to the coordinator of share states.
+//! [`SharePartition`] is the delivery state of one partition for one share group. It runs on the partition's
+//! leader and decides which member acquires which records, for how long, and what happens to them afterwards.
+//! It does no I/O: the shell reads the log, and the share coordinator persists the state.
+//!
+//! Its inputs and effects follow these sequences:
 //!
 //! ```text
 //!   next_read ──> the shell reads the log ──> Acquire ──> Acquired
-//!   Acknowledge ──> Store{revision} ··· Stored ──> Acknowledged       (never before the state is stored)
-//!                          └──> Bury ··· Buried ──> Store             (a dead letter, where the group has a topic for them)
+//!   Acknowledge ──> Store{revision} ··· Stored ──> Acknowledged    (only after the state is persisted)
+//!                                         └──> WriteDeadLetters ··· DeadLettersWritten ──> Store
 //! ```
+//!
+//! The dead-letter branch applies only if the group has a dead-letter topic.
 
 mod acknowledge;
 mod acquire;

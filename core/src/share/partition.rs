@@ -1,4 +1,5 @@
-//! One partition as one share group sees it: settings, inputs, effects, and the machine that joins them.
+//! The [`SharePartition`] state machine, with its settings, inputs and effects. [`RecordState`] lists the
+//! states and transitions of a record.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,27 +18,27 @@ use crate::planted;
 use crate::sorted::SortedSet;
 use crate::time::{Instant, Now};
 
-/// How long to wait before a write that failed is tried again, and the same for dead letters.
+/// The delay before a failed state write or dead-letter write is retried.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// What a group's settings say of each of its partitions.
+/// The settings of a share group that apply to each of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareSettings {
-    /// `share.record.lock.duration.ms`
+    /// How long an acquired record stays locked (`share.record.lock.duration.ms`).
     pub lock_duration: Duration,
-    /// `share.delivery.count.limit`
+    /// The maximum number of delivery attempts for a record (`share.delivery.count.limit`).
     pub deliveries_max: u16,
-    /// `share.partition.max.record.locks`
+    /// The maximum number of acquired records in one partition (`share.partition.max.record.locks`).
     pub locks_max: usize,
-    /// `share.renew.acknowledge.enable`
+    /// Whether members may extend their record locks (`share.renew.acknowledge.enable`).
     pub may_renew: bool,
-    /// The pauses between deliveries.
+    /// The backoff between delivery attempts of a record.
     pub retries: Retries,
-    /// Whether a record that is given up leaves a dead letter.
+    /// Whether the group writes a dead letter for each record that it gives up.
     pub has_dead_letters: bool,
-    /// How many records may be given up in a minute before the group pauses; 0 for any number.
+    /// The number of dead letters per minute at which the circuit breaker pauses delivery; 0 for no limit.
     pub deaths_max: usize,
-    /// How long a member waits for its acknowledgement to be stored.
+    /// How long an acknowledgement waits to be persisted before the member receives an error.
     pub store_timeout: Duration,
 }
 
@@ -56,26 +57,27 @@ impl Default for ShareSettings {
     }
 }
 
-/// How long a record that came back pauses before it is offered again. Others flow past it.
+/// The exponential backoff before a released record is delivered again. Other records are still delivered
+/// meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retries {
-    /// After the first delivery; zero offers it again at once.
+    /// The backoff after the first delivery. Zero makes a released record available immediately.
     pub first: Duration,
-    /// By how many hundredths of it each pause grows to the next: 200 doubles it.
+    /// The ratio of each backoff to the previous one, in percent: 200 doubles it.
     pub factor_percent: u32,
-    /// The longest pause.
+    /// The upper limit of the backoff.
     pub longest: Duration,
 }
 
 impl Default for Retries {
-    /// No pauses, as in Kafka.
+    /// No backoff, as in Kafka.
     fn default() -> Self {
         Self { first: Duration::ZERO, factor_percent: 200, longest: Duration::from_secs(3600) }
     }
 }
 
 impl Retries {
-    /// The pause after so many deliveries.
+    /// Returns the backoff for a record that has been delivered `deliveries` times.
     pub fn pause(&self, deliveries: u16) -> Duration {
         let mut pause = self.first;
         for _ in 1..deliveries {
@@ -88,122 +90,130 @@ impl Retries {
     }
 }
 
-/// What a share partition hears.
+/// An event that a [`SharePartition`] handles.
 #[derive(Debug)]
 pub enum Input {
-    /// A member takes what it can of these record batches, which were read from the log where
-    /// [`SharePartition::next_read`] said.
+    /// A member acquires the available records of these batches, which the shell read from the log at the
+    /// offset that [`SharePartition::next_read`] returned.
     Acquire {
-        /// Who waits.
+        /// Identifies the request; the reply carries the same token.
         token: Token,
-        /// The member.
+        /// The member that acquires the records.
         by: Holder,
-        /// First and last offset of each batch, in order.
+        /// The first and last offset of each record batch, in offset order.
         batches: Vec<(Offset, Offset)>,
-        /// How much it wants.
+        /// The limits on how many records the member acquires.
         limits: AcquireLimits,
     },
-    /// A member says what became of records that it has.
+    /// A member acknowledges records that it has acquired.
     Acknowledge {
-        /// Who waits.
+        /// Identifies the request; the reply carries the same token.
         token: Token,
-        /// The member.
+        /// The member that sent the acknowledgements.
         by: Holder,
-        /// In the order of their offsets.
+        /// The acknowledged ranges, in offset order.
         acknowledgements: Vec<Acknowledgement>,
     },
-    /// A member's session has ended: what it has goes back.
+    /// A member's share session has ended, so all its acquired records are released.
     Release(Holder),
-    /// Records that were acquired never left the broker: they go back, and this was no delivery.
+    /// Acquired records were never sent to the member. They become available again, and the delivery does not
+    /// count.
     Return {
-        /// The member that was to have them.
+        /// The member for which the records were acquired.
         by: Holder,
-        /// What it had acquired.
+        /// The acquired ranges that were not sent.
         acquired: Vec<Acquired>,
     },
-    /// The log has no records from the first offset to the last: they were compacted, or belong to the log itself.
+    /// The log contains no deliverable records in this inclusive offset range: they were compacted away, are
+    /// damaged, or are internal to the log, such as transaction markers.
     Missing(Offset, Offset),
-    /// The partition's log begins later now.
+    /// The partition's log start offset has advanced to this offset.
     LogStart(Offset),
-    /// This revision of the state is stored.
+    /// The share coordinator has persisted this revision of the state.
     Stored(Revision),
-    /// It is not, or nobody knows. It is stored again.
+    /// The write of this revision failed, or its outcome is unknown. The share partition retries the write.
     StoreFailed(Revision),
-    /// The dead letters of these records are stored.
+    /// The dead letters for these records have been written.
     Buried(Vec<Bury>),
-    /// They are not. They are written again.
+    /// The dead letters for these records could not be written. The share partition requests them again after a
+    /// delay.
     BuryFailed(Vec<Bury>),
     /// The group's settings have changed.
     Configure(ShareSettings),
 }
 
-/// What it asks for.
+/// An action that a [`SharePartition`] requests from its shell.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The answer to [`Input::Acquire`]; empty if there was nothing for this member.
+    /// The reply to [`SharePartitionInput::Acquire`].
     Acquired {
-        /// Who waits.
+        /// The token of the `Acquire` input that this reply answers.
         token: Token,
-        /// What the member has now.
+        /// The ranges that the member acquired; empty if no record was available.
         acquired: Vec<Acquired>,
     },
-    /// The answer to [`Input::Acknowledge`].
+    /// The reply to [`SharePartitionInput::Acknowledge`].
     Acknowledged {
-        /// Who waits.
+        /// The token of the `Acknowledge` input that this reply answers.
         token: Token,
-        /// Whether it holds.
+        /// `Ok` if the acknowledgements were applied and any state change is persisted.
         result: Result<(), AcknowledgementError>,
     },
-    /// Store this, then say [`Input::Stored`] or [`Input::StoreFailed`]. One at a time.
+    /// Persist this state change, then report [`SharePartitionInput::Stored`] or
+    /// [`SharePartitionInput::StoreFailed`]. At most one write is in flight.
     Store(Store),
-    /// Write dead letters, then say [`Input::Buried`] or [`Input::BuryFailed`].
+    /// Write dead letters for these records, then report [`SharePartitionInput::DeadLettersWritten`] or
+    /// [`SharePartitionInput::DeadLettersFailed`].
     Bury(Vec<Bury>),
-    /// There is something to acquire that was not there before.
+    /// Wake the waiting fetches, because records have become acquirable.
     Wake,
-    /// Too many records were given up: nobody gets any more until then.
+    /// The circuit breaker has paused delivery until this instant, because the group gave up too many records.
     Paused(Instant),
 }
 
-/// Records whose dead letters are to be written.
+/// A request to write dead letters for a range of consecutive records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bury {
     pub first: Offset,
     pub last: Offset,
-    /// How often each was delivered.
+    /// The delivery count of each record in the range.
     pub deliveries: u16,
-    /// Why.
+    /// The reason why the group gave the records up.
     pub of: Death,
-    /// What the last member said of it.
+    /// The failure reason that the last member reported for the records, if known.
     pub why: Why,
 }
 
-/// One partition as one share group sees it. See the [module](super).
+/// The delivery state of one partition for one share group. See the [module](super).
 #[derive(Debug)]
 pub struct SharePartition {
     pub(super) settings: ShareSettings,
     pub(super) runs: Runs,
-    /// The newest revision that is stored.
+    /// The latest revision of the state that the share coordinator has persisted.
     pub(super) stored: Revision,
-    /// What is being stored. It is sent again unchanged until it is: nobody knows whether a failed write was one.
+    /// The state write in flight. Retries resend it unchanged, because a write that was reported as failed may
+    /// have succeeded.
     pub(super) storing: Option<Store>,
     pub(super) store_again_at: Option<Instant>,
-    /// Windows that have changed since the last write began.
+    /// The indexes of the state windows that have changed since the last write started.
     pub(super) changed: SortedSet<i64>,
-    /// Windows that the store has.
+    /// The indexes of the state windows that are persisted, or included in the write in flight.
     pub(super) kept: SortedSet<i64>,
+    /// Whether the start offset has changed since the last write started.
     pub(super) is_start_untold: bool,
-    /// Acknowledgements that wait for a revision, and until when.
+    /// Acknowledgements whose reply waits for a state write: the required revision, the deadline and the
+    /// request's token.
     pub(super) waiting: VecDeque<(Revision, Instant, Token)>,
-    /// Why the dying are given up.
+    /// The failure reasons of the records that await a dead letter.
     pub(super) reasons: Reasons,
     bury_again_at: Option<Instant>,
     brake: Brake,
-    /// When the next lock or pause ends.
+    /// The earliest time at which a record lock or a retry backoff expires.
     next_end: Option<Instant>,
 }
 
 impl SharePartition {
-    /// Goes on from what was stored, with the revision that it had.
+    /// Restores a share partition from its persisted state, including the revision.
     pub fn new(settings: ShareSettings, state: &StoredState) -> Self {
         let mut partition = Self {
             settings,
@@ -216,7 +226,7 @@ impl SharePartition {
             is_start_untold: false,
             waiting: VecDeque::new(),
             reasons: Reasons::default(),
-            // Dead letters may be owed since an earlier life.
+            // An earlier leader may have left dead letters unwritten.
             bury_again_at: Some(Instant::ZERO),
             brake: Brake::default(),
             next_end: None,
@@ -229,51 +239,54 @@ impl SharePartition {
         partition
     }
 
-    /// Begins at `start`, where nothing is stored yet: that is, first of all.
+    /// Creates a share partition that has no persisted state yet and starts at `start`. Its first write
+    /// persists that start offset.
     pub fn first(settings: ShareSettings, start: Offset) -> Self {
         let state = StoredState { start, ..StoredState::default() };
         Self { is_start_untold: true, ..Self::new(settings, &state) }
     }
 
-    /// What has become of the records.
+    /// Returns the delivery states of the tracked records.
     pub const fn runs(&self) -> &Runs {
         &self.runs
     }
 
-    /// The group's settings.
+    /// Returns the share group's settings.
     pub const fn settings(&self) -> &ShareSettings {
         &self.settings
     }
 
-    /// How many records members have.
+    /// Returns the number of records that members have acquired.
     pub fn held(&self) -> usize {
         let held = self.runs.iter().filter(|(_, run)| matches!(run.fate, Fate::Acquired { .. }));
         held.map(|(first, run)| count(first, run.last)).sum()
     }
 
-    /// Whether anybody waits for an answer.
+    /// Whether no acknowledgement awaits its reply and no state write is in flight.
     pub fn is_quiet(&self) -> bool {
         self.waiting.is_empty() && self.storing.is_none()
     }
 
-    /// Whether what is known of a run is stored, so that somebody may act on it.
+    /// Whether the last state change of `run` is persisted, so that its records may be delivered or
+    /// dead-lettered.
     pub(super) fn is_told(&self, run: &Run) -> bool {
         run.told_in <= self.stored
     }
 
-    /// The revision that tells of what changes now.
+    /// Returns the revision of the next state write, which will include any change made now.
     pub(super) fn untold(&self) -> Revision {
         self.storing.as_ref().map_or(self.stored, |store| store.revision).next()
     }
 
-    /// Changes the fate of records, which the next write tells.
+    /// Sets the state of the records from `first` to `last`, and marks their windows for the next state write.
     pub(super) fn decide(&mut self, first: Offset, last: Offset, fate: impl Fn(&Run) -> Fate) {
         let told_in = self.untold();
         self.runs.change(first, last, |run| Run { fate: fate(run), told_in, ..*run });
         self.changed.extend(first.0 / WINDOW..=last.0 / WINDOW);
     }
 
-    /// What becomes of a record that comes back undone.
+    /// Returns the next state of a released record: available after its backoff, or given up if it has reached
+    /// the delivery limit.
     pub(super) fn back(&self, now: Now, run: &Run) -> Fate {
         match run.deliveries >= self.settings.deliveries_max {
             true => self.dead(Death::DeliveredTooOften),
@@ -281,7 +294,8 @@ impl SharePartition {
         }
     }
 
-    /// What becomes of a record that nobody is to get any more.
+    /// Returns the state of a record that the group gives up: awaiting a dead letter if the group writes them,
+    /// and otherwise done.
     pub(super) const fn dead(&self, of: Death) -> Fate {
         match self.settings.has_dead_letters {
             true => Fate::Dying { of, is_asked: false },
@@ -289,7 +303,8 @@ impl SharePartition {
         }
     }
 
-    /// Gives up what was delivered as often as it may be: by a leader before this one, or before the limit was lowered.
+    /// Gives up available records that have reached the delivery limit, either under an earlier leader or
+    /// because the limit was lowered.
     fn give_up(&mut self) {
         let is_over = |run: &Run| {
             matches!(run.fate, Fate::Available { .. }) && run.deliveries >= self.settings.deliveries_max
@@ -300,7 +315,8 @@ impl SharePartition {
         over.into_iter().for_each(|(first, last)| self.decide(first, last, |_| fate));
     }
 
-    /// Takes back what `by` has, or, if it is not said, every record whose lock is over.
+    /// Releases all records that `holder` has acquired, or, if `holder` is `None`, all records whose lock has
+    /// expired.
     fn take_back(&mut self, now: Now, by: Option<Holder>) {
         let is_back = |fate: Fate| match (fate, by) {
             (Fate::Acquired { by, .. }, Some(gone)) => by == gone,
@@ -320,7 +336,8 @@ impl SharePartition {
         }
     }
 
-    /// Gives records back that were never delivered. Nothing of it is stored: what is says so already, or that they are new.
+    /// Makes acquired records that were never sent available again, and reverts their delivery count. This
+    /// needs no state write: the persisted state lists them as available or does not list them yet.
     fn undeliver(&mut self, by: Holder, acquired: &[Acquired]) {
         for Acquired { first, last, .. } in acquired {
             let held = self.runs.within(*first, *last);
@@ -334,7 +351,8 @@ impl SharePartition {
         }
     }
 
-    /// Asks for the dead letters of those that are to have one.
+    /// Requests dead letters for the records that are persisted as given up and have no request in flight, and
+    /// counts them for the circuit breaker.
     fn bury(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.bury_again_at.is_some_and(|at| at > now.mono) {
             return;
@@ -366,23 +384,23 @@ impl SharePartition {
         out.push(Effect::Bury(asked));
     }
 
-    /// Whether too many records were given up lately.
+    /// Whether the circuit breaker has paused delivery because the group gave up too many records.
     pub(super) fn is_paused(&self, now: Now) -> bool {
         self.brake.is_on(now)
     }
 
-    /// For how long nobody gets records, because too many were given up.
+    /// Returns the time until the circuit breaker resumes delivery, or `None` if delivery is not paused.
     pub(super) fn pause_left(&self, now: Now) -> Option<Duration> {
         self.brake.until().filter(|_| self.is_paused(now)).map(|until| until.since(now.mono))
     }
 
-    /// How many records wait for their dead letters to be stored.
+    /// Returns the number of records whose dead letters are not written yet.
     pub(crate) fn dying(&self) -> usize {
         let dying = self.runs.iter().filter(|(_, run)| matches!(run.fate, Fate::Dying { .. }));
         dying.map(|(first, run)| count(first, run.last)).sum()
     }
 
-    /// Dead letters were written, or were not.
+    /// Marks the records as done if their dead letters were written, and otherwise schedules a retry.
     fn buried(&mut self, now: Now, letters: &[Bury], is_done: bool) {
         for Bury { first, last, .. } in letters {
             let dying = self.runs.within(*first, *last);
@@ -397,7 +415,7 @@ impl SharePartition {
                         let fate = Fate::Dying { of, is_asked: false };
                         self.runs.change(first, run.last, |run| Run { fate, ..*run });
                     }
-                    (false, _) => unreachable!("only the dying were looked at"),
+                    (false, _) => unreachable!("only dead-lettering runs pass the filter"),
                 }
             }
         }
@@ -406,12 +424,14 @@ impl SharePartition {
         }
     }
 
-    /// Whether a record can be acquired now.
+    /// Whether the records of `run` can be acquired now: they are available, their backoff has ended, and their
+    /// state is persisted.
     pub(super) fn is_free(&self, now: Now, run: &Run) -> bool {
         matches!(run.fate, Fate::Available { from } if from <= now.mono) && self.is_told(run)
     }
 
-    /// Whether it is stored where the group begins. Before that nobody gets records: the next leader would begin behind them.
+    /// Whether the group's start offset is persisted. No records are delivered until then, because the next
+    /// leader could choose a later start and skip them.
     pub(super) fn has_begun(&self) -> bool {
         self.stored > Revision::default()
     }
@@ -421,7 +441,8 @@ impl SharePartition {
         Offer { has_room, has_free: self.has_free(now) }
     }
 
-    /// Calls those who wait if there is something that was not there before: a record that came back, or room for more.
+    /// Wakes waiting fetches if, compared with `before`, a released record has become acquirable or lock
+    /// capacity has become free.
     fn wake(&self, before: Offer, now: Now, out: &mut Outbox<Effect>) {
         let after = self.offer(now);
         if after.has_room && (!before.has_room || (after.has_free && !before.has_free)) {
@@ -429,7 +450,8 @@ impl SharePartition {
         }
     }
 
-    /// What follows from any change.
+    /// Runs after every input and timeout: starts a pending state write, requests dead letters, and recomputes
+    /// the next expiry.
     fn settle(&mut self, now: Now, out: &mut Outbox<Effect>) {
         self.begin_store(out);
         self.bury(now, out);
@@ -442,16 +464,18 @@ impl SharePartition {
     }
 }
 
-/// What there is for whoever asks next.
+/// A snapshot of whether a fetch could acquire records. Comparing two snapshots shows when to wake waiting
+/// fetches.
 #[derive(Clone, Copy, Debug)]
 struct Offer {
-    /// Members may have more records than they have.
+    /// Whether members may acquire more records: the group is below its lock limit, is not paused, and has a
+    /// persisted start offset.
     has_room: bool,
-    /// Something that was seen before is free.
+    /// Whether any tracked record is acquirable.
     has_free: bool,
 }
 
-/// How many offsets there are from `first` to `last`.
+/// Returns the number of offsets from `first` to `last` inclusive, or 0 if the range is empty.
 pub(super) fn count(first: Offset, last: Offset) -> usize {
     usize::try_from(last.0.saturating_sub(first.0).saturating_add(1)).unwrap_or(0)
 }
@@ -497,7 +521,7 @@ impl Machine for SharePartition {
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let mut before = self.offer(now);
-        // What became free by the time alone is news, too.
+        // An expired backoff or pause must also wake waiting fetches.
         before.has_free &= self.next_end.is_none_or(|at| at > now.mono);
         before.has_room &= !self.brake.release(now);
         self.take_back(now, None);
@@ -511,7 +535,7 @@ impl Machine for SharePartition {
             && deadline <= now.mono
         {
             self.waiting.pop_front();
-            // It is stored all the same, as soon as that is possible.
+            // The acknowledgement stays applied, and is persisted as soon as a write succeeds.
             let result = Err(AcknowledgementError::NotStored(ErrorCode::CoordinatorNotAvailable));
             out.push(Effect::Acknowledged { token, result });
         }
@@ -529,11 +553,11 @@ impl Machine for SharePartition {
 
     fn assert_invariants(&self) {
         self.runs.assert_invariants();
-        assert!(self.waiting.iter().is_sorted_by_key(|(revision, ..)| *revision), "answers leave in order");
+        assert!(self.waiting.iter().is_sorted_by_key(|(revision, ..)| *revision), "pending acknowledgements are ordered by revision");
         assert!(
             self.waiting.iter().all(|(revision, ..)| *revision > self.stored),
-            "nobody waits for what is stored"
+            "no acknowledgement waits for a persisted revision"
         );
-        assert!(self.changed.is_empty() || self.storing.is_some(), "changes do not lie around");
+        assert!(self.changed.is_empty() || self.storing.is_some(), "dirty windows imply a write in flight");
     }
 }

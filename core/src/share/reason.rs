@@ -1,22 +1,25 @@
-//! Why members did not finish records, in their own words, from the acknowledgement to the dead letter.
+//! Failure reasons that members report with an acknowledgement. The share partition retains them until it
+//! writes the dead letter.
 //!
-//! Reasons live in memory alone: a dead letter that the next leader writes says that its reason is unknown.
+//! Reasons are not persisted, so a dead letter that the next leader writes reports its reason as unknown.
 
 use std::sync::Arc;
 
 use crate::ids::Offset;
 use crate::sorted::SortedMap;
 
-/// The longest text of a reason. A longer one loses its beginning: what went wrong stands at the end of an error output.
+/// The maximum length of a reason's text. A longer text loses its beginning, because error output usually ends
+/// with the cause.
 pub const REASON_BYTES_MAX: usize = 4096;
 
-/// The memory for the reasons of one partition. With every letter in its way, later ones go without.
+/// The memory limit for the failure reasons of one share partition. Reasons beyond the limit are recorded as
+/// lost.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// What a reason costs beside its text.
+/// The estimated memory use of a failure reason in addition to its text.
 const OVERHEAD_BYTES: usize = 100;
 
-/// Why a member did not finish a record.
+/// A member's explanation of why it failed to process a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailureReason {
     exit_code: Option<i32>,
@@ -24,42 +27,42 @@ pub struct FailureReason {
 }
 
 impl FailureReason {
-    /// What happened, such as the last lines of a command's error output; and the command's exit code, if it had one. Of a text
-    /// above [`REASON_BYTES_MAX`] the end stays.
+    /// Creates a reason from a description, such as the last lines of a command's error output, and the
+    /// command's exit code, if any. Only the last [`REASON_BYTES_MAX`] bytes of a longer text are retained.
     pub fn new(exit_code: Option<i32>, text: impl Into<String>) -> Self {
         let mut text: String = text.into();
         if text.len() > REASON_BYTES_MAX {
             let from = text.ceil_char_boundary(text.len() - REASON_BYTES_MAX);
-            // A string that is only shortened keeps the memory of all.
+            // Copy the tail: a string that is shortened in place retains its full allocation.
             text = text[from..].to_owned();
         }
         Self { exit_code, text }
     }
 
-    /// The exit code of the command that worked on the record.
+    /// Returns the exit code of the command that processed the record, if any.
     pub const fn exit_code(&self) -> Option<i32> {
         self.exit_code
     }
 
-    /// What happened; perhaps nothing is known but the exit code.
+    /// Returns the description of the failure, which may be empty if only the exit code is known.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether it says nothing.
+    /// Whether the reason has neither an exit code nor a text.
     pub const fn is_empty(&self) -> bool {
         self.exit_code.is_none() && self.text.is_empty()
     }
 }
 
-/// What is known of the reason for which records are given up.
+/// The failure reason of records that a share group gives up, or the cause of its absence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// Nobody has given one.
+    /// No member reported a failure reason.
     Untold,
-    /// The last member that had them gave this one.
+    /// The last member that acquired the records reported this failure reason.
     Told(Arc<FailureReason>),
-    /// If there was one, it is lost.
+    /// Any reported failure reason was lost, because the state was reloaded or the memory limit was reached.
     Lost,
 }
 
@@ -72,16 +75,18 @@ impl Why {
     }
 }
 
-/// What is known of the records of a partition whose dead letters are owed. Those that are not here are [`Why::Untold`].
+/// The failure reasons of a partition's records that await dead letters. Offsets without an entry are
+/// [`ReasonStatus::NotReported`].
 #[derive(Debug, Default)]
 pub(super) struct Reasons {
-    /// By the first offset, with the last one. No two have an offset in common.
+    /// Maps the first offset of each range to its last offset and failure reason. Ranges do not overlap.
     known: SortedMap<Offset, (Offset, Why)>,
     bytes: usize,
 }
 
 impl Reasons {
-    /// Remembers why these records are given up.
+    /// Sets the failure reason of the offsets from `first` to `last`, or marks it as lost if the memory limit
+    /// would be exceeded.
     pub(super) fn insert(&mut self, first: Offset, last: Offset, why: Why) {
         self.remove(first, last);
         let why = if self.bytes + why.bytes() > KEPT_BYTES_MAX { Why::Lost } else { why };
@@ -95,7 +100,8 @@ impl Reasons {
         }
     }
 
-    /// Forgets these records: their letters are stored, or not owed any more.
+    /// Removes the failure reasons of the offsets from `first` to `last`, whose dead letters are written or no
+    /// longer needed.
     pub(super) fn remove(&mut self, first: Offset, last: Offset) {
         let touched: Vec<Offset> = self.touching(first, last).map(|(at, _)| at).collect();
         for at in touched {
@@ -112,7 +118,7 @@ impl Reasons {
         range.filter(move |(at, (end, _))| *end >= first && **at <= last).map(|(at, known)| (*at, known))
     }
 
-    /// These records in order, cut where the reason changes.
+    /// Splits the offsets from `first` to `last` into consecutive ranges with one failure reason each.
     pub(super) fn within(&self, first: Offset, last: Offset) -> Vec<(Offset, Offset, Why)> {
         let mut parts = Vec::new();
         let mut next = first;

@@ -1,7 +1,9 @@
-//! What has become of the records that a share group has seen, in runs of equal fate.
+//! The delivery states of the records that a share group tracks, stored as runs of consecutive offsets with
+//! equal state.
 //!
-//! Every offset from [`Runs::start`] up to [`Runs::end`] is in exactly one run. There is no second form for single
-//! offsets: a change of some offsets splits the runs at its borders, and equal neighbours become one run again.
+//! Every offset from [`RecordRuns::start`] up to [`RecordRuns::end`] is in exactly one run. Single offsets have
+//! no separate representation: an update splits the runs at the ends of its range, and equal neighbours merge
+//! again.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,72 +11,85 @@ use crate::ids::Offset;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// A member of the group that holds records here, named by the shell for as long as its session lasts.
+/// Identifies a group member as the holder of record locks. The id is valid for the duration of the member's
+/// share session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Holder(pub u64);
 
-/// What has become of a record.
+/// The delivery state of a record in a share group.
+///
+/// | from | to | when |
+/// | --- | --- | --- |
+/// | `Available` | `Acquired` | a member acquires the record |
+/// | `Available` | `Done` | the log has no record at the offset |
+/// | `Acquired` | `Available` | the member releases or returns the record, its lock expires, or its session ends |
+/// | `Acquired` | `Done` | the member accepts the record or reports a gap |
+/// | `Acquired`, `Available` | `DeadLettering` | the member rejects the record, or its delivery attempts are exhausted |
+/// | `DeadLettering` | `Done` | the dead letter is written |
+///
+/// A group without a dead-letter topic moves records to `Done` instead of `DeadLettering`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Somebody may have it, from this moment on.
+    /// A member can acquire the record once its backoff has ended.
     Available {
-        /// The end of its pause after the last delivery.
+        /// The end of the retry backoff that follows the record's last delivery.
         from: Instant,
     },
-    /// A member has it.
+    /// A member holds a lock on the record.
     Acquired {
-        /// Who.
+        /// The member that holds the lock.
         by: Holder,
-        /// Since when. A renewed lock is as old as its first.
+        /// The time at which the member acquired the record. Renewing the lock does not change it.
         since: Instant,
-        /// When the lock ends.
+        /// The time at which the lock expires.
         until: Instant,
     },
-    /// Nobody gets it any more, and its dead letter is not stored yet.
+    /// The group has given the record up, and its dead letter is not written yet.
     Dying {
-        /// Why.
+        /// The reason why the group gave the record up.
         of: Death,
-        /// Whether its dead letter is being written.
+        /// Whether a request to write the dead letter is in flight.
         is_asked: bool,
     },
-    /// Nothing is left to do.
+    /// The record is finished and will not be delivered again.
     Done,
 }
 
-/// Why a record is given up.
+/// The reason why a share group gives a record up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Death {
-    /// A member rejected it.
+    /// A member rejected the record.
     Rejected,
-    /// It was delivered as often as the group allows.
+    /// The record reached the group's delivery count limit.
     DeliveredTooOften,
 }
 
-/// Neighbouring records with the same fate.
+/// A range of consecutive records with the same state and delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Its last offset.
+    /// The last offset of the run, inclusive.
     pub last: Offset,
-    /// What has become of its records.
+    /// The delivery state of all records in the run.
     pub fate: Fate,
-    /// How often each was delivered.
+    /// The delivery count of each record in the run.
     pub deliveries: u16,
-    /// The revision of the group's state that tells of this fate. Nobody acts on it before that is stored.
+    /// The revision that persists the run's last state change. The records are neither delivered nor
+    /// dead-lettered until that revision is stored.
     pub told_in: Revision,
 }
 
-/// Counts what is stored of a partition's state: each write is one revision.
+/// The sequence number of a share partition's persisted state. Each write increments it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Revision(pub u64);
 
 impl Revision {
-    /// The one after this.
+    /// Returns the following revision.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
-/// The runs of one partition. See the [module](self).
+/// The delivery states of all tracked records of one share partition. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Runs {
     start: Offset,
@@ -82,30 +97,31 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// Nothing seen yet, beginning at `start`.
+    /// Creates an empty set of runs that starts at `start`.
     pub(crate) const fn from_start(start: Offset) -> Self {
         Self { start, runs: SortedMap::new() }
     }
 
-    /// Everything below is done, or is no matter of this group.
+    /// Returns the share partition's start offset. All earlier records are done or outside the group's range.
     pub const fn start(&self) -> Offset {
         self.start
     }
 
-    /// The first offset that nobody has had yet.
+    /// Returns the first offset that is not tracked yet.
     pub fn end(&self) -> Offset {
         self.runs.last_key_value().map_or(self.start, |(_, run)| run.last.plus(1))
     }
 
-    /// Adds records behind the end.
+    /// Appends a run that covers the offsets from the current end to `last`.
     pub fn push(&mut self, last: Offset, run: Run) {
         let first = self.end();
-        assert!(first <= last, "a run has records");
+        assert!(first <= last, "a run is not empty");
         self.runs.insert(first, Run { last, ..run });
         self.join(first);
     }
 
-    /// The runs from `first` to `last`, cut to these borders, in order.
+    /// Iterates in order over the runs that overlap `first..=last`, clipped to that range and each with its
+    /// first offset.
     pub fn within(&self, first: Offset, last: Offset) -> impl Iterator<Item = (Offset, Run)> + '_ {
         let from = self.runs.range(..=first).next_back().map_or(first, |(at, _)| *at);
         self.runs.range(from..=last.max(from)).filter(move |(_, run)| run.last >= first).filter_map(
@@ -116,14 +132,15 @@ impl Runs {
         )
     }
 
-    /// All runs in order.
+    /// Iterates over all runs in order, each with its first offset.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Offset, &Run)> + '_ {
         self.runs.iter().map(|(at, run)| (*at, run))
     }
 
-    /// Gives the records from `first` to `last`, all of which have been seen, another fate each.
+    /// Applies `transform` to the runs of the offsets from `first` to `last`, splitting and merging runs as
+    /// needed. Panics unless all these offsets are tracked.
     pub fn change(&mut self, first: Offset, last: Offset, to: impl Fn(&Run) -> Run) {
-        assert!(self.start <= first && last < self.end(), "only what was seen can change");
+        assert!(self.start <= first && last < self.end(), "only tracked offsets can be updated");
         self.split(first);
         self.split(last.plus(1));
         for (_, run) in self.runs.range_mut(first..=last) {
@@ -134,7 +151,8 @@ impl Runs {
         self.join(last.plus(1));
     }
 
-    /// Forgets what lies below `to`.
+    /// Advances the start offset to `new_start` and drops the state of earlier records. The start never moves
+    /// backwards.
     pub fn advance(&mut self, to: Offset) {
         if to <= self.start {
             return;
@@ -148,7 +166,7 @@ impl Runs {
         self.start = to;
     }
 
-    /// Makes `at` the beginning of a run, if it has been seen.
+    /// Splits the run that contains `offset`, if any, so that a run starts at `offset`.
     fn split(&mut self, at: Offset) {
         let Some((_, run)) = self.runs.range_mut(..at).next_back() else { return };
         if run.last < at {
@@ -159,7 +177,8 @@ impl Runs {
         self.runs.insert(at, rest);
     }
 
-    /// Makes one run of the one that begins at `at` and the one before it, if they are alike.
+    /// Merges the run that starts at `offset` into the previous run if both have the same state, delivery count
+    /// and revision.
     fn join(&mut self, at: Offset) {
         let Some(run) = self.runs.get(&at).copied() else { return };
         if let Some((_, before)) = self.runs.range_mut(..at).next_back()
@@ -170,12 +189,12 @@ impl Runs {
         }
     }
 
-    /// Panics if an offset is in no run, or in two.
+    /// Panics if the runs have a gap or overlap.
     pub fn assert_invariants(&self) {
         let mut next = self.start;
         for (at, run) in &self.runs {
             assert_eq!(*at, next, "runs follow each other without a gap");
-            assert!(run.last >= *at, "a run has records");
+            assert!(run.last >= *at, "a run is not empty");
             next = run.last.plus(1);
         }
     }
@@ -217,7 +236,7 @@ mod tests {
         runs.advance(Offset(3));
         assert_eq!(shown(&runs), "3-4:1 5-9:2");
         runs.advance(Offset(2));
-        assert_eq!(runs.start(), Offset(3), "the start never falls");
+        assert_eq!(runs.start(), Offset(3), "the start never decreases");
         runs.advance(Offset(100));
         assert_eq!((runs.start(), runs.end(), runs.runs.len()), (Offset(100), Offset(100), 0));
     }

@@ -1,7 +1,8 @@
-//! The share sessions of a broker: which partitions each member reads here (KIP-932).
+//! The share sessions of a broker, which track the partitions that each member fetches from it (KIP-932).
 //!
-//! A member has one session with each broker that leads partitions of its own. Requests of a session are numbered, and
-//! name only what changes. With the session ends what the member [has](Holder): whoever drives this gives it back.
+//! A member has one session with each broker that leads any of its assigned partitions. Each request carries
+//! the next session epoch and lists only the changes to the partition set. When a session ends, the caller must
+//! release the records that its [holder](HolderId) has acquired.
 
 use highwater_protocol::ErrorCode;
 
@@ -10,12 +11,12 @@ use crate::guard;
 use crate::ids::TopicPartition;
 use crate::sorted::{SortedMap, SortedSet};
 
-/// The epoch with which a session begins.
+/// The request epoch that opens a share session.
 const FIRST: i32 = 0;
-/// The epoch with which it ends.
+/// The request epoch that closes a share session.
 const LAST: i32 = -1;
 
-/// Names a session: the group, and its member.
+/// Identifies a share session by group id and member id.
 pub type ShareSessionKey = (String, String);
 
 /// All share sessions of a broker.
@@ -27,35 +28,36 @@ pub struct ShareSessions {
 
 #[derive(Debug)]
 struct Session {
-    /// By which connection the member speaks. Its session ends with it.
+    /// The id of the connection that the member uses. The session ends when that connection closes.
     connection: u64,
     holder: Holder,
-    /// The epoch of the next request.
+    /// The epoch that the member's next request must carry.
     epoch: i32,
-    /// What it reads.
+    /// The partitions that the member currently fetches.
     partitions: SortedSet<TopicPartition>,
-    /// Where it may have records.
+    /// All partitions that the session has ever included, in which the member may hold record locks.
     touched: SortedSet<TopicPartition>,
 }
 
-/// What a request of a session is about.
+/// The session state that the broker needs to handle one ShareFetch or ShareAcknowledge request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareTurn {
-    /// The member here.
+    /// The id under which the member holds record locks on this broker.
     pub holder: Holder,
-    /// What it reads; another partition is the first with each request, so that all get their turn.
+    /// The partitions to fetch; empty for ShareAcknowledge. The order rotates with each request so that no
+    /// partition starves.
     pub partitions: Vec<TopicPartition>,
-    /// The session is over once this request is carried out.
+    /// Whether the session closes after this request has been handled.
     pub is_last: bool,
 }
 
-/// A session that is over: what its member has here goes back.
+/// A share session that has ended. The caller must release the records that its member has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndedShareSession {
     pub group_id: String,
-    /// The member here.
+    /// The id under which the member holds record locks on this broker.
     pub holder: Holder,
-    /// Where it may have records.
+    /// The partitions in which the member may still hold record locks.
     pub touched: SortedSet<TopicPartition>,
 }
 
@@ -66,17 +68,18 @@ impl Default for ShareSessions {
 }
 
 impl ShareSessions {
-    /// How many there are.
+    /// Returns the number of open sessions.
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there are none.
+    /// Whether no session is open.
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// A ShareFetch begins: opens the session, or takes its next step.
+    /// Handles the session part of a ShareFetch request: opens the session or advances its epoch, and updates
+    /// its partitions.
     pub fn fetch(
         &mut self,
         (key, connection): (ShareSessionKey, u64),
@@ -90,7 +93,7 @@ impl ShareSessions {
             if before.is_none() && self.sessions.len() >= sessions_max {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            // A member that begins anew still has what it had.
+            // A member that reopens its session retains its record locks.
             let (holder, touched) = match before {
                 Some(session) => (session.holder, session.touched),
                 None => {
@@ -115,7 +118,7 @@ impl ShareSessions {
         Ok(ShareTurn { holder: session.holder, partitions, is_last: epoch == LAST })
     }
 
-    /// A ShareAcknowledge takes the session's next step.
+    /// Validates and advances the session epoch for a ShareAcknowledge request, which cannot open a session.
     pub fn acknowledge(&mut self, key: &ShareSessionKey, epoch: i32) -> Result<ShareTurn, ErrorCode> {
         if epoch == FIRST {
             return Err(match self.sessions.contains_key(key) {
@@ -136,19 +139,20 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Ends a session: the member has said goodbye.
+    /// Removes a session that its member has closed. Returns `None` if the session does not exist.
     pub fn end(&mut self, key: &ShareSessionKey) -> Option<EndedShareSession> {
         let Session { holder, touched, .. } = self.sessions.remove(key)?;
         Some(EndedShareSession { group_id: key.0.clone(), holder, touched })
     }
 
-    /// Ends a session whose connection is gone, unless the member speaks by another one by now.
+    /// Ends the session whose `connection` has closed, unless the member has since switched to another
+    /// connection.
     pub fn disconnected(&mut self, key: &ShareSessionKey, connection: u64) -> Option<EndedShareSession> {
         self.sessions.get(key).filter(|session| session.connection == connection)?;
         self.end(key)
     }
 
-    /// Whether a member of a group reads a partition here, or has records of it.
+    /// Whether any session of the group fetches `partition` or may hold record locks in it.
     pub fn is_read(&self, group_id: &str, partition: TopicPartition) -> bool {
         let first = (group_id.to_owned(), String::new());
         let of_group = self.sessions.range(first..).take_while(|((group, _), _)| group == group_id);
@@ -184,7 +188,7 @@ mod tests {
         assert_eq!(acknowledged, Ok(false));
         assert_eq!(sessions.acknowledge(&key("m"), 0), Err(ErrorCode::InvalidShareSessionEpoch));
         assert_eq!(sessions.acknowledge(&key("m"), -1).map(|turn| turn.is_last), Ok(true));
-        let ended = sessions.end(&key("m")).expect("it was there");
+        let ended = sessions.end(&key("m")).expect("the session exists");
         assert_eq!(ended.touched.into_iter().collect::<Vec<_>>(), [at(0), at(1), at(2), at(3)]);
         assert_eq!(sessions.acknowledge(&key("m"), -1), Err(ErrorCode::ShareSessionNotFound));
     }
@@ -192,16 +196,16 @@ mod tests {
     #[test]
     fn a_session_ends_with_its_connection() {
         let mut sessions = ShareSessions::default();
-        let first = sessions.fetch((key("m"), 1), 0, &[at(0)], &[], 1).expect("there is room");
+        let first = sessions.fetch((key("m"), 1), 0, &[at(0)], &[], 1).expect("the session limit is not reached");
         assert_eq!(
             sessions.fetch((key("n"), 1), 0, &[at(0)], &[], 1),
             Err(ErrorCode::ShareSessionLimitReached)
         );
-        let again = sessions.fetch((key("m"), 2), 0, &[at(1)], &[], 1).expect("it has a place");
-        assert_eq!(first.holder, again.holder, "the member has what it had");
-        assert_eq!(sessions.disconnected(&key("m"), 1), None, "it speaks by another connection");
+        let again = sessions.fetch((key("m"), 2), 0, &[at(1)], &[], 1).expect("reopening replaces the old session");
+        assert_eq!(first.holder, again.holder, "the member retains its locks");
+        assert_eq!(sessions.disconnected(&key("m"), 1), None, "the member uses another connection");
         assert!(sessions.is_read("g", at(0)) && !sessions.is_read("f", at(0)));
-        let ended = sessions.disconnected(&key("m"), 2).expect("it was there");
+        let ended = sessions.disconnected(&key("m"), 2).expect("the session exists");
         assert_eq!(ended.touched.len(), 2);
         assert!(sessions.is_empty());
     }

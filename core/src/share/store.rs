@@ -1,8 +1,9 @@
-//! What is kept of a share partition, so that the next leader goes on from there.
+//! The persisted state of a share partition, from which the next leader resumes.
 //!
-//! The state is cut into windows of [`WINDOW`] offsets. A write carries the windows that have changed, each as a whole: so
-//! each record of the coordinator's log stands alone, and compaction keeps what is needed. Locks are not kept: what a
-//! member has is free for the next leader, with its number of deliveries.
+//! The state is divided into windows of [`WINDOW_OFFSETS`] offsets. A write contains each changed window in
+//! full, so every record in the share coordinator's log is self-contained and compaction retains all that is
+//! needed. Locks are not persisted: the next leader sees an acquired record as available, with its delivery
+//! count.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,43 +14,44 @@ use crate::machine::Outbox;
 use crate::sorted::SortedSet;
 use crate::time::Instant;
 
-/// How many offsets a window has.
+/// The number of offsets in one window of a share partition's persisted state.
 pub(crate) const WINDOW: i64 = 256;
 
-/// What is kept of a record's fate.
+/// The persisted form of a record's delivery state. Acquired records are stored as available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoredFate {
-    /// It can be delivered.
+    /// The record can be delivered.
     Available,
-    /// Its dead letter is owed.
+    /// The group has given the record up, and its dead letter is not written yet.
     Dying(Death),
     Done,
 }
 
-/// Neighbouring records with the same fate.
+/// The persisted form of a run of consecutive records with the same state and delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredRun {
-    /// How many there are.
+    /// The number of offsets in the run.
     pub records: u16,
-    /// What has become of them.
+    /// The delivery state of all records in the run.
     pub fate: StoredFate,
-    /// How often each was delivered.
+    /// The delivery count of each record in the run.
     pub deliveries: u16,
 }
 
-/// A part of the state.
+/// The persisted record states for one aligned range of [`WINDOW_OFFSETS`] offsets of a share partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
-    /// Its place: it begins at this times [`WINDOW`].
+    /// The window's number. Its first offset is this number times [`WINDOW_OFFSETS`].
     pub index: i64,
-    /// Offsets at its beginning that are below the start, and of no interest.
+    /// The number of leading offsets that `runs` omits because they are below the share partition's start
+    /// offset.
     pub skipped: u16,
-    /// Its records in order, up to the last that was seen.
+    /// The window's runs in offset order, up to the last tracked record.
     pub runs: Vec<StoredRun>,
 }
 
 impl Window {
-    /// The same window without the records from `end` on.
+    /// Returns a copy of the window without the offsets at or after `end`.
     pub(crate) fn before(&self, end: Offset) -> Self {
         let first = self.index.saturating_mul(WINDOW).saturating_add(i64::from(self.skipped));
         let mut room = u16::try_from(end.0.saturating_sub(first).clamp(0, WINDOW)).expect("at most a window");
@@ -65,32 +67,33 @@ impl Window {
     }
 }
 
-/// One write.
+/// An incremental update of a share partition's persisted state, sent to the share coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
-    /// One above that of the write before.
+    /// The revision of this write, one higher than that of the previous write.
     pub revision: Revision,
-    /// Everything below is done.
+    /// The share partition's start offset. All earlier records are done.
     pub start: Offset,
-    /// The windows that have changed.
+    /// The complete contents of each window that has changed.
     pub windows: Vec<Window>,
-    /// Windows that nobody needs any more.
+    /// The indexes of the windows to delete, because all their offsets are below the start offset.
     pub removed: Vec<i64>,
 }
 
-/// Everything that is kept of a share partition.
+/// The complete persisted state of a share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredState {
-    /// That of the last write.
+    /// The revision of the last write.
     pub revision: Revision,
-    /// Everything below is done.
+    /// The share partition's start offset. All earlier records are done.
     pub start: Offset,
-    /// In order.
+    /// The persisted windows, in offset order.
     pub windows: Vec<Window>,
 }
 
 impl StoredState {
-    /// The runs that these windows tell. Records between them were seen, and nothing has become of them.
+    /// Rebuilds the in-memory runs from the persisted windows. Offsets between windows become available, with a
+    /// delivery count of zero.
     pub(super) fn runs(&self) -> Runs {
         let mut runs = Runs::from_start(self.start);
         let run =
@@ -119,12 +122,14 @@ impl StoredState {
 }
 
 impl SharePartition {
-    /// Stores what has changed, unless a write is under way.
+    /// Starts a write of the dirty windows and the start offset, unless nothing has changed or a write is in
+    /// flight.
     pub(super) fn begin_store(&mut self, out: &mut Outbox<Effect>) {
         if self.storing.is_some() || (self.changed.is_empty() && !self.is_start_untold) {
             return;
         }
-        // What is done from the start on is so once this write is stored.
+        // The write moves the start past all leading done records. The in-memory start follows once the write
+        // is persisted.
         let done = self.runs.iter().take_while(|(_, run)| run.fate == Fate::Done).last();
         let start = done.map_or(self.runs.start(), |(_, run)| run.last.plus(1));
         let first = start.0.div_euclid(WINDOW);
@@ -166,7 +171,8 @@ impl SharePartition {
         Window { index, skipped, runs }
     }
 
-    /// A revision is stored: who waited for it is answered, and others may act on what it tells.
+    /// Handles the completion of the state write `revision`: replies to the acknowledgements that waited for
+    /// it, and advances the start offset. Ignores a revision that is not in flight.
     pub(super) fn store_done(&mut self, revision: Revision, out: &mut Outbox<Effect>) {
         let Some(store) = self.storing.take_if(|store| store.revision == revision) else { return };
         self.stored = revision;
@@ -175,7 +181,8 @@ impl SharePartition {
             let first = Offset(window.index * WINDOW).max(self.runs.start());
             let last = Offset((window.index + 1) * WINDOW).min(self.runs.end()).plus(-1);
             if first <= last {
-                // Told is told: neighbours that differ only in when are alike.
+                // Reset the revision of persisted runs, so that neighbours that differ only in revision can
+                // merge.
                 self.runs.change(first, last, |run| {
                     let is_told = run.told_in <= revision;
                     Run { told_in: if is_told { Revision::default() } else { run.told_in }, ..*run }

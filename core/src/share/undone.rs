@@ -1,5 +1,5 @@
-//! What a group has left to do in a partition. Every lag is reckoned from this: that of consumer groups, which are done with
-//! everything below an offset, and that of share groups, which may be done with more.
+//! The backlog of a group in a partition, from which all lag is computed. A consumer group has finished every
+//! record below one offset; a share group may also have finished ranges above it.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,28 +8,30 @@ use super::store::StoredState;
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
-/// The offsets that a group is not done with.
+/// The set of offsets in a partition that a group has not finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undone {
-    /// First and last offsets of stretches with something done behind them, in order.
+    /// The first and last offset of each unfinished range that precedes a finished record, in offset order.
     stretches: Vec<(Offset, Offset)>,
-    /// Everything from here on.
+    /// The offset from which all records are unfinished.
     rest: Offset,
 }
 
-/// What a partition has of that.
+/// The size and age of a group's backlog, measured against the partition's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Left {
-    /// How far the partition can be read.
+    /// The offset up to which consumers can read the partition.
     pub end: Offset,
-    /// How many records a reader would still get.
+    /// The number of records that the group has yet to consume.
     pub records: i64,
-    /// When the first of them was written, if there is one and that is known.
+    /// The time at which the oldest unfinished record was written. `None` if the backlog is empty or the time
+    /// is unknown.
     pub written: Option<Timestamp>,
 }
 
 impl Undone {
-    /// Everything from an offset on: it is what a consumer group has committed.
+    /// Creates the backlog of all offsets from `offset` on, as for a consumer group that has committed
+    /// `offset`.
     pub const fn from(offset: Offset) -> Self {
         Self { stretches: Vec::new(), rest: offset }
     }
@@ -45,13 +47,13 @@ impl Undone {
         undone
     }
 
-    /// The first of them.
+    /// Returns the lowest unfinished offset.
     pub fn first(&self) -> Offset {
         self.stretches.first().map_or(self.rest, |(first, _)| *first)
     }
 
-    /// Those that can be read in a partition that begins at `log_start` and can be read up to `end`, as stretches with their
-    /// first and last offsets.
+    /// Iterates over the unfinished ranges, as first and last offsets, clipped to the readable part of the log:
+    /// `log_start..end`.
     pub fn within(&self, log_start: Offset, end: Offset) -> impl Iterator<Item = (Offset, Offset)> + '_ {
         let rest = (self.rest, Offset(i64::MAX));
         let all = self.stretches.iter().copied().chain([rest]);
@@ -59,14 +61,15 @@ impl Undone {
         readable.filter(|(first, last)| first <= last)
     }
 
-    /// How many they are there. Compaction may have left fewer records.
+    /// Returns the number of unfinished offsets in `log_start..end`. A compacted log may contain fewer records
+    /// than that.
     pub fn offsets(&self, log_start: Offset, end: Offset) -> i64 {
         self.within(log_start, end).map(|(first, last)| last.0 - first.0 + 1).sum()
     }
 }
 
 impl StoredState {
-    /// What is not done yet.
+    /// Returns the offsets that the share group has not finished.
     pub fn undone(&self) -> Undone {
         Undone::of(&self.runs())
     }
@@ -82,7 +85,8 @@ mod tests {
         StoredRun { records, fate, deliveries: 1 }
     }
 
-    /// A window is written when something in it changes, not when the start moves on.
+    /// A window is rewritten only when its records change, so it can still describe offsets below a start that
+    /// has advanced.
     #[test]
     fn what_an_older_write_says_of_offsets_below_the_start_does_not_count() {
         let (done, open) = (StoredFate::Done, StoredFate::Available);
@@ -95,11 +99,11 @@ mod tests {
         let left = |start, log_start, end| state(start).undone().offsets(Offset(log_start), Offset(end));
         assert_eq!(left(90, 0, 140), 5 + 40);
         assert_eq!(left(90, 0, 100), 5);
-        assert_eq!(left(92, 0, 140), 3 + 40, "an operator has moved it");
+        assert_eq!(left(92, 0, 140), 3 + 40, "an operator has moved the start");
         assert_eq!(left(100, 0, 140), 40);
         assert_eq!(left(90, 93, 140), 2 + 40, "the first three were deleted");
         assert_eq!(left(90, 140, 140), 0);
-        assert_eq!(left(200, 0, 140), 0, "the log was cut");
+        assert_eq!(left(200, 0, 140), 0, "the log was truncated");
         assert_eq!(state(90).undone().first(), Offset(90));
         assert_eq!(Undone::from(Offset(7)).offsets(Offset(0), Offset(10)), 3);
     }

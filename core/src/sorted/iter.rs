@@ -1,15 +1,16 @@
-//! Walks over the chunks of a map, from either end.
+//! Double-ended iterators over the entries of a `SortedMap`.
 
 use std::{slice, vec};
 
-/// As `Iterator::flatten`, which takes several times the code.
+/// Iterates over the entries of a sequence of chunks. It replaces `Iterator::flatten`, which generates several
+/// times as much code.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Flat<Chunks, Entries> {
-    /// What is left of the first chunk.
+    /// The remaining entries of the first chunk.
     pub(super) front: Entries,
     /// The chunks between the first and the last.
     pub(super) middle: Chunks,
-    /// What is left of the last chunk.
+    /// The remaining entries of the last chunk.
     pub(super) back: Entries,
 }
 
@@ -47,7 +48,7 @@ type Borrowed<'a, T> = Flat<slice::Iter<'a, Vec<T>>, slice::Iter<'a, T>>;
 type BorrowedMut<'a, T> = Flat<slice::IterMut<'a, Vec<T>>, slice::IterMut<'a, T>>;
 type Owned<T> = Flat<vec::IntoIter<Vec<T>>, vec::IntoIter<T>>;
 
-/// Entries of a map, in the order of their keys.
+/// An iterator over the entries of a `SortedMap`, in key order.
 #[derive(Debug)]
 pub struct Iter<'a, K, V>(pub(super) Borrowed<'a, (K, V)>);
 
@@ -77,7 +78,7 @@ impl<K, V> DoubleEndedIterator for Iter<'_, K, V> {
     }
 }
 
-/// Entries of a map whose values may be changed, in the order of their keys.
+/// An iterator over the entries of a `SortedMap`, in key order, with mutable references to the values.
 #[derive(Debug)]
 pub struct IterMut<'a, K, V>(pub(super) BorrowedMut<'a, (K, V)>);
 
@@ -97,7 +98,7 @@ impl<K, V> DoubleEndedIterator for IterMut<'_, K, V> {
     }
 }
 
-/// The entries of a map that is given up, in the order of their keys.
+/// An owning iterator over the entries of a `SortedMap`, in key order.
 #[derive(Debug)]
 pub struct IntoIter<K, V>(pub(super) Owned<(K, V)>);
 

@@ -1,4 +1,4 @@
-//! The map: how entries are found, and how chunks are split and merged.
+//! [`SortedMap`]: lookup, insertion and removal, and the splitting and merging of its chunks.
 
 use super::iter::{Flat, IntoIter, Iter, IterMut};
 use std::borrow::Borrow;
@@ -6,18 +6,19 @@ use std::cmp::Ordering;
 use std::mem;
 use std::ops::{Bound, RangeBounds};
 
-/// A full chunk is split before it takes another entry.
+/// The maximum number of entries in a chunk. Inserting into a full chunk splits it first.
 pub(super) const CHUNK_ENTRIES_MAX: usize = 64;
 
-/// A map in the order of its keys. See the [module](super).
+/// A map ordered by key. See the [module](super).
 #[derive(Clone)]
 pub struct SortedMap<K, V> {
-    /// Sorted. Only a map's single chunk may be empty: a map that often runs empty keeps its memory that way.
+    /// The entries in key order, divided into chunks. A chunk may be empty only if it is the only one, which
+    /// lets a frequently emptied map reuse its allocation.
     pub(super) chunks: Vec<Vec<(K, V)>>,
     len: usize,
 }
 
-/// Where an entry is, or would be inserted. `index` may be the length of its chunk.
+/// The position at which a map entry is stored or would be inserted. `index` may equal the length of the chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     chunk: usize,
@@ -25,17 +26,17 @@ struct Place {
 }
 
 impl<K, V> SortedMap<K, V> {
-    /// An empty map. It allocates nothing.
+    /// Creates an empty map without allocating.
     pub const fn new() -> Self {
         Self { chunks: Vec::new(), len: 0 }
     }
 
-    /// The number of entries.
+    /// Returns the number of entries.
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it has no entry.
+    /// Whether the map contains no entries.
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -45,54 +46,54 @@ impl<K, V> SortedMap<K, V> {
         *self = Self::new();
     }
 
-    /// All entries.
+    /// Iterates over the entries in key order.
     pub fn iter(&self) -> Iter<'_, K, V> {
         Iter(Flat::whole(self.chunks.iter()))
     }
 
-    /// All entries, to change their values.
+    /// Iterates over the entries in key order, with mutable references to the values.
     pub fn iter_mut(&mut self) -> IterMut<'_, K, V> {
         IterMut(Flat::whole(self.chunks.iter_mut()))
     }
 
-    /// All keys.
+    /// Iterates over the keys in ascending order.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &K> + Clone {
         self.iter().map(|(key, _)| key)
     }
 
-    /// All values, in the order of their keys.
+    /// Iterates over the values in key order.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> + Clone {
         self.iter().map(|(_, value)| value)
     }
 
-    /// All values, to change them.
+    /// Iterates over mutable references to the values, in key order.
     pub fn values_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut V> {
         self.iter_mut().map(|(_, value)| value)
     }
 
-    /// Gives up the map for its keys.
+    /// Consumes the map and iterates over its keys in ascending order.
     pub fn into_keys(self) -> impl DoubleEndedIterator<Item = K> {
         self.into_iter().map(|(key, _)| key)
     }
 
-    /// Gives up the map for its values.
+    /// Consumes the map and iterates over its values in key order.
     pub fn into_values(self) -> impl DoubleEndedIterator<Item = V> {
         self.into_iter().map(|(_, value)| value)
     }
 
-    /// The entry with the least key.
+    /// Returns the entry with the smallest key.
     pub fn first_key_value(&self) -> Option<(&K, &V)> {
         let (key, value) = self.chunks.first()?.first()?;
         Some((key, value))
     }
 
-    /// The entry with the greatest key.
+    /// Returns the entry with the largest key.
     pub fn last_key_value(&self) -> Option<(&K, &V)> {
         let (key, value) = self.chunks.last()?.last()?;
         Some((key, value))
     }
 
-    /// Removes the entry with the least key.
+    /// Removes and returns the entry with the smallest key.
     pub fn pop_first(&mut self) -> Option<(K, V)> {
         if self.is_empty() {
             return None;
@@ -100,19 +101,19 @@ impl<K, V> SortedMap<K, V> {
         Some(self.remove_at(Place::default()))
     }
 
-    /// Removes the entry with the least key, if `takes` is true for that key.
+    /// Removes and returns the entry with the smallest key, if `predicate` returns `true` for that key.
     pub fn pop_first_if(&mut self, takes: impl FnOnce(&K) -> bool) -> Option<(K, V)> {
         let (first, _) = self.first_key_value()?;
         if takes(first) { self.pop_first() } else { None }
     }
 
-    /// Removes the entry with the greatest key.
+    /// Removes and returns the entry with the largest key.
     pub fn pop_last(&mut self) -> Option<(K, V)> {
         let end = self.end();
         Some(self.remove_at(Place { chunk: end.chunk, index: end.index.checked_sub(1)? }))
     }
 
-    /// Keeps only the entries for which `keeps` is true. It is asked in the order of the keys.
+    /// Retains only the entries for which `predicate` returns `true`. Visits the entries in key order.
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &mut V) -> bool) {
         for chunk in &mut self.chunks {
             chunk.retain_mut(|(key, value)| keeps(key, value));
@@ -121,7 +122,7 @@ impl<K, V> SortedMap<K, V> {
         self.merge_all_small_chunks();
     }
 
-    /// Removes the entries for which `takes` is true, and returns them in the order of their keys.
+    /// Removes the entries for which `predicate` returns `true`, and returns them in key order.
     pub fn take_if(&mut self, mut takes: impl FnMut(&K, &mut V) -> bool) -> Vec<(K, V)> {
         let mut taken = Vec::new();
         for chunk in &mut self.chunks {
@@ -132,7 +133,7 @@ impl<K, V> SortedMap<K, V> {
         taken
     }
 
-    /// The place behind the last entry.
+    /// Returns the position just after the last entry.
     fn end(&self) -> Place {
         match self.chunks.last() {
             Some(last) => Place { chunk: self.chunks.len() - 1, index: last.len() },
@@ -140,7 +141,7 @@ impl<K, V> SortedMap<K, V> {
         }
     }
 
-    /// Returns where the entry is afterwards.
+    /// Inserts `entry` at `position`, splitting the chunk if it is full. Returns the entry's final position.
     fn insert_at(&mut self, mut place: Place, entry: (K, V)) -> Place {
         let is_full = self.chunks.get(place.chunk).is_some_and(|chunk| chunk.len() == CHUNK_ENTRIES_MAX);
         if self.chunks.is_empty() {
@@ -148,7 +149,8 @@ impl<K, V> SortedMap<K, V> {
             self.chunks.reserve_exact(1);
             self.chunks.push(Vec::new());
         } else if is_full {
-            // Keys often come in rising order. Splitting in the middle would leave each chunk half empty then.
+            // Keys often arrive in ascending order. Splitting in the middle would then leave every chunk half
+            // empty.
             let split_at = if place == self.end() { CHUNK_ENTRIES_MAX } else { CHUNK_ENTRIES_MAX / 2 };
             let upper = self.chunks[place.chunk].split_off(split_at);
             self.chunks.insert(place.chunk + 1, upper);
@@ -171,10 +173,12 @@ impl<K, V> SortedMap<K, V> {
         entry
     }
 
-    /// Merges a chunk with the next one if either is empty, or if they are small together. Returns whether it did.
+    /// Merges chunk `first` with the next chunk if either is empty or both together are small. Returns `true`
+    /// if it merged them.
     ///
-    /// So the number of chunks, and the memory, follow the number of entries down. A merged chunk is half full at most, so
-    /// that adding and removing one entry in turn does not split and merge it each time.
+    /// Merging makes the chunk count and memory use shrink with the number of entries. Two non-empty chunks
+    /// merge only if the result is at most half full, so alternately inserting and removing one entry does not
+    /// split and merge each time.
     fn merge_if_small(&mut self, first: usize) -> bool {
         let Some([lower, upper]) = self.chunks.get_mut(first..first + 2) else { return false };
         let is_either_empty = lower.is_empty() || upper.is_empty();
@@ -187,7 +191,7 @@ impl<K, V> SortedMap<K, V> {
         true
     }
 
-    /// As [`SortedMap::merge_if_small`] for all chunks, in linear time.
+    /// Applies [`SortedMap::merge_if_small`] to all chunks, in linear time.
     fn merge_all_small_chunks(&mut self) {
         if self.chunks.len() < 2 {
             return;
@@ -206,12 +210,12 @@ impl<K, V> SortedMap<K, V> {
 }
 
 impl<K: Ord, V> SortedMap<K, V> {
-    /// `Ok` with the place of the key, or `Err` with the place where it would be inserted.
+    /// Returns `Ok` with the position of `key`, or `Err` with the position at which it would be inserted.
     fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Place, Place>
     where
         K: Borrow<Q>,
     {
-        // The last chunk that begins at or before the key, or else the first chunk.
+        // Find the last chunk that starts at or before the key, or else the first chunk.
         let mut chunk = 0;
         let mut end = self.chunks.len();
         while end - chunk > 1 {
@@ -236,7 +240,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         Err(Place { chunk, index })
     }
 
-    /// The key's entry.
+    /// Returns the stored key and the value for `key`.
     pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
@@ -246,7 +250,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some((key, value))
     }
 
-    /// The key's value.
+    /// Returns a reference to the value for `key`.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -255,7 +259,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(value)
     }
 
-    /// The key's value, to change it.
+    /// Returns a mutable reference to the value for `key`.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -264,7 +268,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(self.value_at(place))
     }
 
-    /// Whether it has the key.
+    /// Whether the map contains `key`.
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -272,7 +276,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         self.search(key).is_ok()
     }
 
-    /// Sets the key's value, and returns the one that it had.
+    /// Inserts `value` for `key`, and returns the previous value, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.search(&key) {
             Ok(place) => Some(mem::replace(self.value_at(place), value)),
@@ -283,13 +287,13 @@ impl<K: Ord, V> SortedMap<K, V> {
         }
     }
 
-    /// Finds the key, to read its value or to give it one.
+    /// Returns the entry for `key`, for in-place modification or insertion.
     pub fn entry(&mut self, key: K) -> Entry<'_, K, V> {
         let found = self.search(&key);
         Entry { map: self, key, found }
     }
 
-    /// Removes the key, and returns its entry.
+    /// Removes `key` from the map, and returns the stored key and value.
     pub fn remove_entry<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
     where
         K: Borrow<Q>,
@@ -298,7 +302,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(self.remove_at(place))
     }
 
-    /// Removes the key, and returns its value.
+    /// Removes `key` from the map, and returns its value.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -307,12 +311,12 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(value)
     }
 
-    /// Takes over all entries of `other`. Where both have a key, the value of `other` wins.
+    /// Moves all entries of `other` into this map. If both maps contain a key, the value from `other` wins.
     pub fn append(&mut self, other: &mut Self) {
         self.extend(mem::take(other));
     }
 
-    /// Removes the entries from `key` on, and returns them.
+    /// Removes the entries at and after `key`, and returns them as a new map.
     pub fn split_off<Q: Ord + ?Sized>(&mut self, key: &Q) -> Self
     where
         K: Borrow<Q>,
@@ -326,7 +330,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         let len = chunks.iter().map(Vec::len).sum();
         let mut upper = Self { chunks, len };
         self.len -= len;
-        // Either part of the chunk that was cut may be empty.
+        // Either half of the split chunk may be empty.
         upper.merge_if_small(0);
         if place.chunk > 0 {
             self.merge_if_small(place.chunk - 1);
@@ -334,7 +338,8 @@ impl<K: Ord, V> SortedMap<K, V> {
         upper
     }
 
-    /// The place of the range's first entry, and the place behind its last. `None` if the range ends before it begins.
+    /// Returns the position of the range's first entry and the position just after its last. Returns `None` if
+    /// the start position is not before the end position.
     fn places<Q: Ord + ?Sized>(&self, start: Bound<&Q>, end: Bound<&Q>) -> Option<(Place, Place)>
     where
         K: Borrow<Q>,
@@ -356,7 +361,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         if from < to { Some((from, to)) } else { None }
     }
 
-    /// The entries whose keys are in the range. A range that ends before it begins has none.
+    /// Iterates over the entries whose keys are in `range`. A range that ends before it starts yields nothing.
     pub fn range<Q: Ord + ?Sized>(&self, range: impl RangeBounds<Q>) -> Iter<'_, K, V>
     where
         K: Borrow<Q>,
@@ -371,11 +376,11 @@ impl<K: Ord, V> SortedMap<K, V> {
                 middle: middle.iter(),
                 back: last[..to.index].iter(),
             },
-            [] => unreachable!("an inclusive range of chunks has one at least"),
+            [] => unreachable!("an inclusive range of chunks is not empty"),
         })
     }
 
-    /// As [`SortedMap::range`], to change the values.
+    /// Like [`SortedMap::range`], but yields mutable references to the values.
     pub fn range_mut<Q: Ord + ?Sized>(&mut self, range: impl RangeBounds<Q>) -> IterMut<'_, K, V>
     where
         K: Borrow<Q>,
@@ -390,7 +395,7 @@ impl<K: Ord, V> SortedMap<K, V> {
                 middle: middle.iter_mut(),
                 back: last[..to.index].iter_mut(),
             },
-            [] => unreachable!("an inclusive range of chunks has one at least"),
+            [] => unreachable!("an inclusive range of chunks is not empty"),
         })
     }
 }
@@ -404,7 +409,7 @@ impl<K, V> IntoIterator for SortedMap<K, V> {
     }
 }
 
-/// A key of a map, which may have a value or not.
+/// A view of one key in a [`SortedMap`], which may be occupied or vacant.
 #[derive(Debug)]
 pub struct Entry<'a, K, V> {
     map: &'a mut SortedMap<K, V>,
@@ -413,7 +418,7 @@ pub struct Entry<'a, K, V> {
 }
 
 impl<'a, K, V> Entry<'a, K, V> {
-    /// Changes the key's value, if it has one.
+    /// Calls `modify` on the value if the entry is occupied.
     #[must_use]
     pub fn and_modify(self, change: impl FnOnce(&mut V)) -> Self {
         if let Ok(place) = self.found {
@@ -422,7 +427,7 @@ impl<'a, K, V> Entry<'a, K, V> {
         self
     }
 
-    /// The key's value. If it has none, `make` gives it one.
+    /// Returns the entry's value, first inserting the result of `default` if the entry is vacant.
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
         let place = match self.found {
             Ok(place) => place,
@@ -431,12 +436,12 @@ impl<'a, K, V> Entry<'a, K, V> {
         self.map.value_at(place)
     }
 
-    /// The key's value. If it has none, it gets this one.
+    /// Returns the entry's value, first inserting `value` if the entry is vacant.
     pub fn or_insert(self, value: V) -> &'a mut V {
         self.or_insert_with(|| value)
     }
 
-    /// The key's value. If it has none, it gets the default.
+    /// Returns the entry's value, first inserting the default value if the entry is vacant.
     pub fn or_default(self) -> &'a mut V
     where
         V: Default,

@@ -1,11 +1,12 @@
 //! A sorted map and a sorted set that are cheap to compile.
 //!
-//! The compiler makes new machine code for each pair of key and value types, and the machines have some 200 such pairs. With the
-//! standard library's B-trees that was half of all the code of this crate. These types keep their entries in a list of sorted
-//! chunks, which takes a fraction of the code.
+//! The compiler generates machine code for each pair of key and value types, and the state machines use about
+//! 200 such pairs. With the standard library's B-trees, that was half of this crate's generated code. These
+//! types store their entries in a vector of sorted chunks, which needs a fraction of the code.
 //!
-//! They behave as `BTreeMap` and `BTreeSet` do, and have the same forms in `Debug` and in serde. A search takes logarithmic
-//! time. A change moves the entries of one chunk, and now and then the list of chunks.
+//! They behave like `BTreeMap` and `BTreeSet`, and have the same `Debug` and serde representations. A lookup
+//! takes logarithmic time. An insertion or removal shifts the entries of one chunk, and occasionally the vector
+//! of chunks.
 
 mod iter;
 mod map;

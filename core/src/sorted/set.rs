@@ -1,30 +1,30 @@
-//! The set: a map without values.
+//! [`SortedSet`], implemented as a [`SortedMap`] with unit values.
 
 use super::{IntoIter, Iter, SortedMap};
 use std::borrow::Borrow;
 use std::iter::Map;
 use std::ops::RangeBounds;
 
-/// A set in the order of its members. See the [module](super).
+/// An ordered set. See the [module](super).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SortedSet<T>(SortedMap<T, ()>);
 
-/// Members of a set, in their order.
+/// An iterator over the members of a [`SortedSet`], in ascending order.
 #[derive(Debug)]
 pub struct Members<'a, T>(Iter<'a, T, ()>);
 
 impl<T> SortedSet<T> {
-    /// An empty set. It allocates nothing.
+    /// Creates an empty set without allocating.
     pub const fn new() -> Self {
         Self(SortedMap::new())
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     pub const fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has no member.
+    /// Whether the set is empty.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -34,39 +34,39 @@ impl<T> SortedSet<T> {
         self.0.clear();
     }
 
-    /// All members.
+    /// Iterates over the members in ascending order.
     pub fn iter(&self) -> Members<'_, T> {
         Members(self.0.iter())
     }
 
-    /// The least member.
+    /// Returns the smallest member.
     pub fn first(&self) -> Option<&T> {
         Some(self.0.first_key_value()?.0)
     }
 
-    /// The greatest member.
+    /// Returns the largest member.
     pub fn last(&self) -> Option<&T> {
         Some(self.0.last_key_value()?.0)
     }
 
-    /// Removes the least member.
+    /// Removes and returns the smallest member.
     pub fn pop_first(&mut self) -> Option<T> {
         Some(self.0.pop_first()?.0)
     }
 
-    /// Removes the greatest member.
+    /// Removes and returns the largest member.
     pub fn pop_last(&mut self) -> Option<T> {
         Some(self.0.pop_last()?.0)
     }
 
-    /// Keeps only the members for which `keeps` is true. It is asked in their order.
+    /// Retains only the members for which `predicate` returns `true`. Visits the members in ascending order.
     pub fn retain(&mut self, mut keeps: impl FnMut(&T) -> bool) {
         self.0.retain(|member, ()| keeps(member));
     }
 }
 
 impl<T: Ord> SortedSet<T> {
-    /// Whether this is a member.
+    /// Whether the set contains `member`.
     pub fn contains<Q: Ord + ?Sized>(&self, member: &Q) -> bool
     where
         T: Borrow<Q>,
@@ -74,12 +74,12 @@ impl<T: Ord> SortedSet<T> {
         self.0.contains_key(member)
     }
 
-    /// Adds a member. Returns whether it is new.
+    /// Adds `member`. Returns `true` if the set did not contain it yet.
     pub fn insert(&mut self, member: T) -> bool {
         self.0.insert(member, ()).is_none()
     }
 
-    /// Removes a member. Returns whether it was one.
+    /// Removes `member`. Returns `true` if the set contained it.
     pub fn remove<Q: Ord + ?Sized>(&mut self, member: &Q) -> bool
     where
         T: Borrow<Q>,
@@ -87,17 +87,17 @@ impl<T: Ord> SortedSet<T> {
         self.0.remove(member).is_some()
     }
 
-    /// Takes over all members of `other`.
+    /// Moves all members of `other` into this set.
     pub fn append(&mut self, other: &mut Self) {
         self.0.append(&mut other.0);
     }
 
-    /// Removes the members from `first` on, and returns them.
+    /// Removes the members at and after `first`, and returns them as a new set.
     pub fn split_off(&mut self, first: &T) -> Self {
         Self(self.0.split_off(first))
     }
 
-    /// The members in the range. A range that ends before it begins has none.
+    /// Iterates over the members in `range`. A range that ends before it starts yields nothing.
     pub fn range<Q: Ord + ?Sized>(&self, range: impl RangeBounds<Q>) -> Members<'_, T>
     where
         T: Borrow<Q>,
@@ -105,12 +105,12 @@ impl<T: Ord> SortedSet<T> {
         Members(self.0.range(range))
     }
 
-    /// The members that `other` lacks.
+    /// Iterates over the members of this set that are not in `other`.
     pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
         self.iter().filter(|member| !other.contains(*member))
     }
 
-    /// Whether `other` has all of its members.
+    /// Whether `other` contains every member of this set.
     pub fn is_subset(&self, other: &Self) -> bool {
         self.difference(other).next().is_none()
     }

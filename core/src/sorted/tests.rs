@@ -1,4 +1,5 @@
-//! The map and the set beside the standard library's, step by step.
+//! Property tests that compare `SortedMap` and `SortedSet` with the standard library's B-trees, operation by
+//! operation.
 
 use super::map::CHUNK_ENTRIES_MAX;
 use super::{SortedMap, SortedSet};
@@ -7,12 +8,12 @@ use proptest::test_runner::RngSeed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
-/// Few enough that keys repeat, and enough for a dozen chunks.
+/// The size of the key space: small enough for keys to repeat, and large enough for a dozen chunks.
 const KEYS: u16 = 700;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// So many neighbouring keys from the first on, so that chunks fill up.
+    /// Inserts consecutive keys, given as the first key and a count, so that chunks fill up.
     Insert(u16, u16),
     Remove(u16, u16),
     Count(u16),
@@ -22,7 +23,7 @@ enum Step {
     RetainMultiples(u16),
     TakeBetween(u16, u16),
     SplitAndAppend(u16),
-    /// Reads a range. Each bit says from which end the next entry is taken.
+    /// Iterates over a key range. Each bit of the `u32` selects the end from which the next entry is read.
     Range(Bound<u16>, Bound<u16>, u32),
 }
 
@@ -118,11 +119,11 @@ proptest! {
             take(step, value, &mut map, &mut model);
             assert_same(&map, &model);
         }
-        // The same entries in other chunks are the same map.
+        // Maps with the same entries are equal even if their chunks differ.
         assert_eq!(map, map.clone().into_iter().rev().collect());
         assert_eq!(format!("{map:?}"), format!("{model:?}"));
 
-        // Snapshots and frames between nodes hold maps that earlier releases wrote as B-trees.
+        // Snapshots and peer frames contain maps that earlier releases serialised as B-trees.
         let bytes = postcard::to_allocvec(&model).unwrap();
         assert_eq!(postcard::to_allocvec(&map).unwrap(), bytes);
         assert_eq!(postcard::from_bytes::<SortedMap<u16, usize>>(&bytes).unwrap(), map);

@@ -1,4 +1,5 @@
-//! The standard traits of the map and the set. Each does what it does for `BTreeMap` and `BTreeSet`.
+//! Standard trait implementations for [`SortedMap`] and [`SortedSet`]. Each behaves as it does for `BTreeMap`
+//! and `BTreeSet`.
 
 use super::{Iter, IterMut, SortedMap, SortedSet};
 use serde::de::{MapAccess, Visitor};
@@ -54,7 +55,7 @@ impl<K: Ord + Borrow<Q>, Q: Ord + ?Sized, V> Index<&Q> for SortedMap<K, V> {
 
     #[track_caller]
     fn index(&self, key: &Q) -> &V {
-        self.get(key).expect("a map is indexed only by a key that it has")
+        self.get(key).expect("the map contains the indexed key")
     }
 }
 
@@ -108,7 +109,8 @@ impl<'a, T: Ord + Copy> Extend<&'a T> for SortedSet<T> {
     }
 }
 
-// These insert one by one. The standard library sorts first, and each sort is as much code as a whole map here.
+// These implementations insert one entry at a time. The standard library sorts first, but each instantiated
+// sort generates as much code as this entire map.
 impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = Self::new();

@@ -1,4 +1,5 @@
-//! What a replica would know if it had read all records in the store.
+//! The producer state and leader epochs that a replica would have after reading all of a partition's records in
+//! the object store.
 
 use crate::batch::{BatchHeader, Content};
 use crate::ids::{LeaderEpoch, Offset};
@@ -6,35 +7,37 @@ use crate::replica::{AbortedIndex, Epochs, Producers};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The leader epochs and the producers of a log before an offset.
+/// The leader epochs and producer state of a log before an offset.
 ///
-/// Each list has the border at its end. A replica keeps one in a file before it deletes uploaded segments, because it could not
-/// rebuild it from its disk.
+/// Each manifest has a snapshot for its end offset. A replica saves a snapshot to a file before it deletes
+/// uploaded segments, because it could no longer rebuild this state from its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Border {
-    /// The offset behind the last batch that it covers.
+    /// The offset after the last batch that the snapshot covers.
     pub end: Offset,
-    /// The epochs before `end`.
+    /// The leader epochs of the offsets before `end`.
     pub epochs: Epochs,
-    /// The producers as of `end`, with the transactions that are open there. It has no aborted ones: the pieces do.
+    /// The producer state at `end`, including open transactions. Aborted transactions are recorded in the
+    /// chunks instead.
     pub producers: Producers,
 }
 
 impl Border {
-    /// The border of a log that has nothing before `end`.
+    /// Creates the snapshot of a log that has no records before `end`.
     pub fn empty(end: Offset) -> Self {
         Self { end, ..Self::default() }
     }
 
-    /// The epoch of the offset before the end.
+    /// Returns the leader epoch of the last offset that the snapshot covers.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.latest()
     }
 
-    /// Moves the border behind the next batch. False, and nothing changes, if the batch cannot follow.
+    /// Advances the snapshot past the next batch. Returns `false` and changes nothing if the snapshot already
+    /// covers the batch, or if the batch's leader epoch is out of order.
     #[must_use]
     pub fn observe(&mut self, batch: &BatchHeader, content: Content) -> bool {
-        // The log may start inside of its first batch (KIP-107).
+        // The log may start inside its first batch (KIP-107).
         let start = batch.base_offset.max(self.end);
         if batch.next_offset() <= self.end || !self.epochs.assign(batch.leader_epoch, start) {
             return false;
@@ -47,11 +50,11 @@ impl Border {
     }
 }
 
-/// A border as it is written.
+/// The serialised form of a [`ProducerSnapshot`].
 #[derive(Serialize, Deserialize)]
 struct Stored {
     epochs: Vec<(LeaderEpoch, Offset)>,
-    /// A snapshot, which has the end.
+    /// The encoded producer state, which also contains the snapshot's end offset.
     producers: Vec<u8>,
 }
 

@@ -1,15 +1,16 @@
-//! What the metadata and a replica know of a partition's records in an object store.
+//! The types through which the metadata and the replicas track a partition's records in an object store.
 //!
 //! ```text
 //!  start                     local start      pointer's end              log end
 //!    ├───────────────────────────┼─────────────────┤                        │
-//!    │         in the store: pieces, which a list names                     │
+//!    │ in the store: chunks, listed by a manifest  │                        │
 //!    │           cold            ├─────────────────┼────────────────────────┤
 //!                                │            on this replica's disk        │
 //! ```
 //!
-//! The leader uploads pieces and a list of them, and then proposes a [`Pointer`] to that list. Only what a committed pointer
-//! names counts as uploaded. The formats of the objects, uploads and cold reads are in the crate `highwater-tier`.
+//! The leader uploads chunks and a manifest, and then proposes a [`ManifestPointer`] to that manifest. Records
+//! count as uploaded only once a committed pointer covers them. The crate `highwater-tier` implements the
+//! object formats, uploads and cold reads.
 
 mod border;
 mod pointer;

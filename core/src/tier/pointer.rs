@@ -1,78 +1,85 @@
-//! The controller's pointer to the list of a partition's pieces. Its size does not depend on their number.
+//! The manifest pointer: the metadata entry that names a partition's current manifest. Its size is independent
+//! of the number of chunks.
 
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Names one object of a partition. No name is used twice, and it tells the sweep whether a leader can still propose the object.
+/// Identifies one of a partition's objects in the store. Ids are never reused, and garbage collection derives
+/// from the id whether a leader can still propose the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectId {
-    /// The claim on the store under which it was written. Each restore begins a new generation.
+    /// The generation of the store's ownership marker under which the object was written. Each restore starts a
+    /// new generation.
     pub generation: u32,
-    /// The version of the pointer that it was made for.
+    /// The version of the manifest pointer for which the object was written.
     pub version: u64,
-    /// The epoch of the leader that wrote it.
+    /// The leader epoch of the broker that wrote the object.
     pub leader_epoch: LeaderEpoch,
-    /// How far its writer knew the metadata. The topic existed there.
+    /// The offset of the writer's metadata image. The topic existed at this offset.
     pub metadata_offset: Offset,
-    /// Tells it from other objects of the same upload, and from other attempts.
+    /// A random number that distinguishes the object from others of the same upload, and from other attempts.
     pub random: u64,
 }
 
-/// What the objects of a partition are to its replicas.
+/// The role that a partition's uploaded objects have for its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PointerKind {
-    /// A backup. The log stays whole on the disks, and is uploaded anew if the two differ.
+    /// The objects are a backup. Replicas retain the complete log on disk, and the leader uploads it again if
+    /// log and backup diverge.
     Saved,
-    /// A part of the log. Replicas delete what the store has, and a log that differs from the store starts over.
+    /// The objects are part of the log. Replicas delete their local copy of uploaded records, and a replica
+    /// that diverges from the store resets its log.
     Tiered,
-    /// A backup that was restored. A replica downloads it before it leads.
+    /// The objects are a backup that is being restored. A replica downloads them before it serves as leader.
     Restoring,
 }
 
-/// The first piece of a list. With it, retention needs no request to the store until something is due.
+/// A summary of a manifest's first chunk, which lets retention avoid requests to the store until that chunk is
+/// due for deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldestPiece {
-    /// The offset behind its last record.
+    /// The offset after the chunk's last record.
     pub end: Offset,
-    /// The size of its batches.
+    /// The total size of the chunk's record batches.
     pub bytes: u64,
-    /// The time from which its age counts.
+    /// The time from which retention measures the chunk's age: its largest timestamp, or the upload time if its
+    /// records have no timestamp.
     pub ages_from: Timestamp,
 }
 
-/// What the store holds of one partition.
+/// The metadata entry that names a partition's current manifest and summarises the records in the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pointer {
-    /// Rises by one with every change. 0 stands for a partition that has no pointer.
+    /// The pointer's version, which every change increments. 0 means that the partition has no pointer.
     pub version: u64,
-    /// What the objects are to the replicas.
+    /// Whether the objects are a backup, a tiered part of the log, or a backup that is being restored.
     pub kind: PointerKind,
-    /// The first offset that counts. The list may still have pieces before it.
+    /// The first valid offset in the store. The manifest may still list chunks before it.
     pub start: Offset,
-    /// The offset behind the last piece, and so the first that is still to be uploaded.
+    /// The offset after the last uploaded chunk, and therefore the next offset to upload.
     pub end: Offset,
-    /// The leader epoch of the offset before `end`.
+    /// The leader epoch of the last uploaded offset, `end - 1`.
     pub last_epoch: LeaderEpoch,
-    /// The size of the batches in the list.
+    /// The total size of the record batches in the manifest's chunks.
     pub bytes: u64,
-    /// How many pieces the list has.
+    /// The number of chunks in the manifest.
     pub pieces: u64,
-    /// The largest timestamp of their records.
+    /// The largest timestamp of the uploaded records.
     pub max_timestamp: Timestamp,
-    /// The first of them.
+    /// A summary of the manifest's first chunk, for retention.
     pub oldest: OldestPiece,
-    /// When the last piece was read from the log, by the leader's clock.
+    /// The time at which the last chunk was read from the log for upload, by the leader's clock.
     pub uploaded_at: Timestamp,
-    /// The list. There is one exactly if `start` lies before `end`.
+    /// The id of the manifest object. It is `Some` if and only if `start < end`.
     pub list: Option<ObjectId>,
 }
 
 impl Pointer {
-    /// Stands for the pointer of a partition that has none.
+    /// The placeholder for a partition that has no manifest pointer.
     pub const NONE: Self = Self::empty(0, PointerKind::Saved, Offset::ZERO);
 
-    /// A pointer to nothing, of a log that starts at `start`.
+    /// Creates a pointer without a manifest, for a log that starts at `start`.
     pub const fn empty(version: u64, kind: PointerKind, start: Offset) -> Self {
         Self {
             version,
@@ -89,29 +96,32 @@ impl Pointer {
         }
     }
 
-    /// Whether the store has records of the partition.
+    /// Whether the store contains any records of the partition.
     pub const fn has_records(&self) -> bool {
         self.list.is_some()
     }
 
-    /// Whether replicas rely on the store.
+    /// Whether the uploaded objects are part of the log rather than a backup, so that replicas depend on the
+    /// store.
     pub fn is_tiered(&self) -> bool {
         self.kind == PointerKind::Tiered
     }
 
-    /// Whether its fields agree with each other.
+    /// Whether `0 <= start <= end` holds, and the pointer names a manifest if and only if that range is not
+    /// empty.
     pub fn is_consistent(&self) -> bool {
         let is_in_order = Offset::ZERO <= self.start && self.start <= self.end;
         is_in_order && self.has_records() == (self.start < self.end)
     }
 }
 
-/// A leader asks the controller for the next version of its partition's pointer.
+/// A partition leader's request that the controller commit the next version of the partition's manifest
+/// pointer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PointerProposal {
     pub partition: TopicPartition,
-    /// The epoch in which the sender leads it.
+    /// The leader epoch in which the sender leads the partition.
     pub leader_epoch: LeaderEpoch,
-    /// The new pointer. Its version says which one it replaces.
+    /// The proposed pointer. Its version identifies the pointer that it replaces.
     pub pointer: Pointer,
 }

@@ -1,75 +1,78 @@
-//! Frames as bytes, and the versions of that format.
+//! The wire encoding of peer frames, and the versions of that format.
 //!
-//! Format 1, all numbers big-endian, behind a length of four bytes as Kafka's frames have:
+//! In format 1, all numbers are big-endian. As in Kafka's protocol, a four-byte length precedes each frame:
 //!
 //! ```text
 //!  kind u8 │ version u8 │ parts u16 │ header length u32 │ part length u32 × parts │ header │ parts, one by one
 //! ```
 //!
-//! The header is the message (postcard, in `version` of its kind); parts are record batches and the like, never
-//! encoded again. Header and parts of a received frame are slices of one buffer. Lengths must fill the frame exactly.
-//! A format is agreed upon in the hello; kinds and versions of messages are the business of who sends them.
+//! The header is the message, encoded with postcard in the given `version` of its kind. Parts are opaque data
+//! such as record batches, and are never re-encoded. The header and parts of a received frame are slices of one
+//! buffer. The lengths must add up to exactly the frame's size. Peers negotiate the frame format in the
+//! handshake; each sender is responsible for the kinds and versions of its messages.
 
 use super::{Class, Part};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The length in front of a frame, which does not count itself.
+/// The size of the length prefix before each frame. The length excludes the prefix itself.
 pub const FRAME_LENGTH_BYTES: usize = 4;
 
-/// The longest header: a replica fetch that names 50,000 partitions fits.
+/// The maximum size of a frame header, large enough for a replica fetch of 50,000 partitions.
 pub const FRAME_HEADER_BYTES_MAX: usize = 4 << 20;
 
-/// The most parts a frame has.
+/// The maximum number of payload parts in a frame.
 pub const FRAME_PARTS_MAX: usize = 16 << 10;
 
-/// Bytes before the part lengths.
+/// The size of a frame's fixed fields, which precede the part lengths.
 const FIXED_BYTES: usize = 8;
 
-/// The formats that this build speaks.
+/// The frame format versions that this build supports.
 pub const FORMATS: FormatRange = FormatRange { min: 1, max: Format::NEWEST.version() };
 
-/// What a frame is about, and so who handles it. Grows at the end only.
+/// The type of message in a frame, which selects its handler. New variants must be appended, because the codes
+/// are on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// The transport's own ([`super::Notice`]); no handler sees it.
+    /// A message between the transports themselves ([`super::LinkMessage`]), which is never passed to a
+    /// handler.
     Link = 0,
     /// A message of the metadata quorum.
     Quorum = 1,
-    /// A follower asks a leader for records.
+    /// A follower's request to fetch records from a leader.
     ReplicaFetch = 2,
-    /// The leader's answer.
+    /// The leader's reply to a replica fetch.
     ReplicaFetchReply = 3,
-    /// A broker asks the active controller.
+    /// A broker's request to the active controller.
     BrokerRequest = 4,
-    /// The controller's answer.
+    /// The controller's reply to a broker request.
     BrokerReply = 5,
-    /// A client's request that only another node can carry out.
+    /// A client request that is forwarded because only another node can handle it.
     Forward = 6,
-    /// That node's answer.
+    /// The reply to a forwarded client request.
     ForwardReply = 7,
-    /// The leader of a partition asks for, or writes, what a share group has read of it.
+    /// A partition leader's request to read or write a share group's state for that partition.
     ShareState = 8,
-    /// The answer of whoever keeps it.
+    /// The reply to a share state request.
     ShareStateReply = 9,
-    /// A message between the coordinator of a transaction and the leader of one of its partitions.
+    /// A message between a transaction coordinator and the leader of one of the transaction's partitions.
     Transaction = 10,
-    /// A client's call of the schema registry, for the node that can answer it.
+    /// A schema registry request that is forwarded to the node that can handle it.
     Schemas = 11,
-    /// That node's answer.
+    /// The reply to a forwarded schema registry request.
     SchemasReply = 12,
-    /// A question of the active controller about a mirror, or a broker's answer.
+    /// A mirror request from the active controller to a broker, or the broker's reply.
     Mirror = 13,
-    /// A request for an upload or a backup now, or the answer to one.
+    /// A request for an immediate upload or backup, or its reply.
     Backup = 14,
-    /// A call between the HTTP ports of two nodes, or its answer.
+    /// A request between the HTTP servers of two nodes, or its reply.
     Call = 15,
 }
 
 impl FrameKind {
-    /// Every kind that handlers see.
+    /// All frame kinds that reach a handler: every kind except `Link`.
     pub const ALL: [Self; 15] = [
         Self::Quorum,
         Self::ReplicaFetch,
@@ -88,7 +91,7 @@ impl FrameKind {
         Self::Call,
     ];
 
-    /// The kind of a code, if this build knows it.
+    /// Converts a wire code to a frame kind. Returns `None` if this build does not know the code.
     pub const fn of(code: u8) -> Option<Self> {
         Some(match code {
             0 => Self::Link,
@@ -111,12 +114,12 @@ impl FrameKind {
         })
     }
 
-    /// The kind's code on the wire.
+    /// Returns the wire code of this frame kind.
     pub const fn code(self) -> u8 {
         self as u8
     }
 
-    /// As logs and metrics write it.
+    /// Returns the name of this frame kind for logs and metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Link => "link",
@@ -142,13 +145,14 @@ impl FrameKind {
 /// One message to a peer.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is about.
+    /// The type of message, which selects the handler.
     pub kind: FrameKind,
-    /// The version of header and payload within the kind.
+    /// The encoding version of the header and payload, specific to the frame's kind.
     pub version: u8,
-    /// The message itself, postcard.
+    /// The message, encoded with postcard.
     pub header: Bytes,
-    /// What the header speaks about, beside it and as it was stored: arrives in the same parts.
+    /// Opaque data that the header refers to, such as record batches in their stored form. The receiver sees
+    /// the same division into parts.
     pub payload: Vec<Bytes>,
 }
 
@@ -161,54 +165,55 @@ impl fmt::Debug for Frame {
     }
 }
 
-/// Why bytes are no frame, or a frame cannot become bytes.
+/// An error in encoding or decoding a peer frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// It ends before its fixed fields or its part lengths do.
+    /// The frame ends within its fixed fields or its part lengths.
     #[error("the frame ends within its lengths")]
     Truncated,
-    /// A kind that this build does not know.
+    /// The frame kind is unknown to this build.
     #[error("frame kind {0} is unknown")]
     Kind(u8),
-    /// A header beyond [`FRAME_HEADER_BYTES_MAX`].
+    /// The header is larger than [`FRAME_HEADER_BYTES_MAX`].
     #[error("a header of {0} bytes is beyond {FRAME_HEADER_BYTES_MAX}")]
     HeaderLength(usize),
-    /// More parts than [`FRAME_PARTS_MAX`].
+    /// The payload has more than [`FRAME_PARTS_MAX`] parts.
     #[error("{0} payload parts are more than {FRAME_PARTS_MAX}")]
     Parts(usize),
-    /// A frame beyond [`Class::frame_bytes_max`].
+    /// The frame is larger than [`TrafficClass::frame_bytes_max`].
     #[error("a frame of {0} bytes is beyond its class's limit")]
     Length(u64),
-    /// Header and parts promise this many bytes and so many are there.
+    /// The declared lengths of the header and parts do not add up to the bytes in the frame.
     #[error("the lengths promise {promised} bytes where {present} are")]
     Fill {
-        /// What the lengths add up to.
+        /// The sum of the declared header and part lengths, in bytes.
         promised: u64,
-        /// What the frame has.
+        /// The number of bytes that the frame actually contains for its header and parts.
         present: usize,
     },
-    /// The transport's own message does not parse.
+    /// A link message between the transports cannot be parsed.
     #[error("a link notice does not parse")]
     Notice,
 }
 
 impl Frame {
-    /// A frame without payload.
+    /// Creates a frame without a payload.
     pub fn new(kind: FrameKind, version: u8, header: impl Into<Bytes>) -> Self {
         Self::with_payload(kind, version, header, Vec::new())
     }
 
-    /// A frame with its payload.
+    /// Creates a frame with a payload.
     pub fn with_payload(kind: FrameKind, version: u8, header: impl Into<Bytes>, payload: Vec<Bytes>) -> Self {
         Self { kind, version, header: header.into(), payload }
     }
 
-    /// The bytes it takes on the wire in format 1, its length prefix included: what queues count.
+    /// Returns the frame's size on the wire in format 1, including the length prefix. Send queues count this
+    /// size against their limit.
     pub fn wire_bytes(&self) -> u64 {
         self.wire_bytes_with(&[])
     }
 
-    /// The same, if these parts follow its payload.
+    /// Like [`Frame::wire_bytes`], with `extra_parts` appended to the payload.
     pub fn wire_bytes_with(&self, more: &[Part]) -> u64 {
         let fixed = FRAME_LENGTH_BYTES + FIXED_BYTES + self.header.len();
         self.part_lengths(more).fold(fixed as u64, |sum, length| sum + 4 + length)
@@ -218,12 +223,12 @@ impl Frame {
         self.payload.iter().map(|part| part.len() as u64).chain(more.iter().map(Part::size))
     }
 
-    /// Whether the frame keeps to the limits of its class.
+    /// Checks that the header size, the part count and the total size are within the limits for `class`.
     pub fn check(&self, class: Class) -> Result<(), FrameError> {
         self.check_with(&[], class)
     }
 
-    /// The same, if these parts follow its payload.
+    /// Like [`Frame::check`], with `extra_parts` appended to the payload.
     pub fn check_with(&self, more: &[Part], class: Class) -> Result<(), FrameError> {
         if self.header.len() > FRAME_HEADER_BYTES_MAX {
             return Err(FrameError::HeaderLength(self.header.len()));
@@ -240,18 +245,18 @@ impl Frame {
 /// A version of the frame format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
-    /// The first.
+    /// The first frame format, described in the module documentation.
     V1,
-    /// What a build after this one might speak: proves, in tests, that two builds find what both speak.
+    /// A hypothetical future format, with which tests verify that two builds negotiate a common format.
     #[cfg(test)]
     Next,
 }
 
 impl Format {
-    /// The newest that this build speaks.
+    /// The newest frame format that this build supports.
     pub(crate) const NEWEST: Self = Self::V1;
 
-    /// The format of a version, if this build speaks it.
+    /// Returns the format with this version number, or `None` if this build does not support it.
     pub const fn of(version: u8) -> Option<Self> {
         match version {
             1 => Some(Self::V1),
@@ -261,7 +266,7 @@ impl Format {
         }
     }
 
-    /// Its number in a hello.
+    /// Returns the version number that identifies this format in the handshake.
     pub const fn version(self) -> u8 {
         match self {
             Self::V1 => 1,
@@ -270,13 +275,13 @@ impl Format {
         }
     }
 
-    /// Everything of a frame before its payload, without the length prefix: the payload's parts follow as they are.
-    /// The frame has passed [`Frame::check`].
+    /// Encodes the part of a frame that precedes the payload, without the length prefix. The caller sends the
+    /// payload parts unchanged after it. The frame must have passed [`Frame::check`].
     pub fn encode_head(self, frame: &Frame) -> Bytes {
         self.encode_head_with(frame, &[])
     }
 
-    /// The same, if these parts follow the frame's payload.
+    /// Like [`Self::encode_head`], with `extra_parts` appended to the frame's payload.
     pub fn encode_head_with(self, frame: &Frame, more: &[Part]) -> Bytes {
         let parts = frame.payload.len() + more.len();
         let mut head = BytesMut::with_capacity(FIXED_BYTES + 4 * parts + frame.header.len() + 1);
@@ -284,7 +289,7 @@ impl Format {
         head.put_u8(frame.version);
         #[cfg(test)]
         if self == Self::Next {
-            // A field more than V1 has.
+            // An extra field that V1 lacks.
             head.put_u8(0xee);
         }
         head.put_u16(u16::try_from(parts).expect("a checked frame has few parts"));
@@ -296,7 +301,8 @@ impl Format {
         head.freeze()
     }
 
-    /// A whole frame in one piece, its length prefix included. Copies: for tests and for what has no payload.
+    /// Encodes a complete frame, including the length prefix, into one buffer. This copies the payload, so it
+    /// is meant for tests and for frames without a payload.
     pub fn encode(self, frame: &Frame) -> Bytes {
         let head = self.encode_head(frame);
         let length = frame.payload.iter().fold(head.len(), |sum, part| sum + part.len());
@@ -309,8 +315,8 @@ impl Format {
         bytes.freeze()
     }
 
-    /// A frame of its bytes, without the length prefix. Nothing is copied; what is allocated (one handle per part) is
-    /// checked against the bytes that are there first.
+    /// Decodes a frame from `bytes`, which exclude the length prefix, without copying. It validates the lengths
+    /// against the available bytes before it allocates one handle per part.
     pub fn decode(self, bytes: Bytes) -> Result<Frame, FrameError> {
         let mut rest = bytes;
         let fixed = self.split(&mut rest)?;
@@ -358,7 +364,7 @@ impl Format {
     }
 }
 
-/// The fixed fields.
+/// The fixed-size fields at the start of an encoded frame.
 struct Fixed {
     kind: u8,
     version: u8,
@@ -370,17 +376,17 @@ fn u32_of(bytes: &[u8]) -> u32 {
     u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
-/// The formats that a build speaks, both ends included.
+/// An inclusive range of frame format versions that a build supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormatRange {
-    /// The oldest.
+    /// The oldest supported format version.
     pub min: u8,
-    /// The newest.
+    /// The newest supported format version.
     pub max: u8,
 }
 
 impl FormatRange {
-    /// The newest that both speak.
+    /// Returns the newest format version in both ranges, or `None` if they do not overlap.
     pub(crate) fn newest_common(self, other: Self) -> Option<u8> {
         let newest = self.max.min(other.max);
         (newest >= self.min.max(other.min)).then_some(newest)

@@ -1,13 +1,15 @@
-//! The first words on a connection between nodes: who calls whom, in which cluster, in which format of frames.
+//! The handshake on a connection between nodes, which establishes both identities, the cluster and the frame
+//! format.
 //!
-//! The side that connects says [`Hello`], the other answers. Each side checks the other, and a refusal is told before
-//! the connection is closed, so that both logs have it. Bytes, the same in every release for ever:
+//! The dialer sends a [`Hello`], and the listener replies. Each side validates the other, and sends any
+//! rejection before it closes the connection, so that both nodes can log the reason. The encoding must stay the
+//! same in all releases:
 //!
 //! ```text
 //!  "HWP1" │ length u16, big-endian │ fields in postcard
 //! ```
 //!
-//! Fields are only added at the end: whoever does not know them passes over the rest.
+//! New fields may only be appended. A receiver ignores trailing fields that it does not know.
 
 use super::{Class, FORMATS, Format, FormatRange, PeerAddress, PeerIdentity};
 use crate::guard;
@@ -17,86 +19,87 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What a hello and its answer begin with.
+/// The magic bytes at the start of a hello and of its reply.
 const MAGIC: [u8; 4] = *b"HWP1";
-/// Magic and length.
+/// The size of the magic bytes plus the length field.
 const PREFIX_BYTES: usize = 6;
-/// The longest hello or answer, prefix included.
+/// The maximum size of a hello or its reply, including the prefix.
 pub const HELLO_BYTES_MAX: usize = 1 << 10;
-/// The longest cluster id; Kafka's have 22 characters.
+/// The maximum length of a cluster id. Kafka's ids have 22 characters.
 pub const CLUSTER_ID_BYTES_MAX: usize = 128;
-/// The longest host name that a hello tells; DNS has none longer.
+/// The maximum length of a host name in a handshake message, which is also the limit of DNS.
 pub(super) const HOST_BYTES_MAX: usize = 255;
 
-/// What the side that connects says.
+/// The handshake message that the dialer sends first on a peer connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The formats it speaks.
+    /// The frame formats that the dialer supports.
     pub formats: FormatRange,
-    /// Its cluster; `None` for a node that has not joined one yet.
+    /// The dialer's cluster id, or `None` if it has not joined a cluster yet.
     pub cluster_id: Option<String>,
-    /// Who it is.
+    /// The dialer's identity.
     pub from: PeerIdentity,
-    /// Whom it means to reach at this address.
+    /// The id of the node that the dialer expects at this address.
     pub to: BrokerId,
-    /// What the connection is for.
+    /// The traffic class that the connection will carry.
     pub class: Class,
-    /// Where it listens itself, if it says so: whoever knows another address of it need not wait there. Stands behind
-    /// the other fields, where releases without it see nothing.
+    /// The dialer's own listening address, if it announces one, so that a receiver with an outdated address can
+    /// switch immediately. It is encoded after the other fields, where older releases ignore it.
     #[serde(skip)]
     pub address: Option<PeerAddress>,
 }
 
-/// What the side that was connected to answers.
+/// The listener's reply to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HelloAnswer {
-    /// Frames may follow.
+    /// The listener accepts the connection, and frames may follow.
     Accepted {
-        /// The format of every frame on this connection.
+        /// The negotiated format version for all frames on this connection.
         format: u8,
-        /// The cluster of who answers; `None` for a node that has not joined one yet.
+        /// The listener's cluster id, or `None` if it has not joined a cluster yet.
         cluster_id: Option<String>,
-        /// Who answers.
+        /// The listener's identity.
         from: PeerIdentity,
     },
-    /// The connection is closed.
+    /// The listener rejects the hello and closes the connection.
     Refused(HandshakeRefusal),
 }
 
-/// An answer, the nodes whose addresses it tells behind its fields, and how many bytes both take. A node tells where others
-/// are to whoever does not know whom it speaks to ([`super::WHOEVER`]): a newcomer that was given one address finds the
-/// whole quorum so, as KIP-853 has it of `controller.quorum.bootstrap.servers`.
+/// A decoded hello reply, the addresses of other nodes that follow its fields, and the total size in bytes.
+///
+/// A node includes these addresses in its reply to a discovery hello ([`super::ANY_PEER`]). A new node can thus
+/// find the entire quorum from one address, as with `controller.quorum.bootstrap.servers` in KIP-853.
 pub type Answered = (HelloAnswer, Vec<(BrokerId, PeerAddress)>, usize);
 
-/// Why two nodes do not speak.
+/// The reason why a node rejects a peer handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HandshakeRefusal {
-    /// They belong to different clusters. With that of who refuses.
+    /// The two nodes belong to different clusters.
     ForeignCluster {
-        /// The refusing side's cluster.
+        /// The cluster id of the rejecting node.
         ours: String,
     },
-    /// Another node with the same id is alive, on another data directory.
+    /// A live node on a different data directory already uses the same node id.
     IdInUse {
         id: BrokerId,
-        /// The directory of the one that is alive.
+        /// The data directory id of the live node that uses the node id.
         directory_id: [u8; 16],
     },
-    /// They have no format of frames in common. With those of who refuses.
+    /// The two nodes have no frame format in common.
     UnsupportedFormat {
-        /// The refusing side's formats.
+        /// The frame formats that the rejecting node supports.
         ours: FormatRange,
     },
-    /// The address belongs to another node than was meant.
+    /// The node at the dialled address is not the one that the dialer expected.
     WrongNode {
-        /// Who is there.
+        /// The id of the node that actually listens at the address.
         id: BrokerId,
     },
-    /// What was said does not parse, or breaks a limit.
+    /// The handshake message cannot be parsed, or exceeds a limit.
     Malformed,
     /// The node is stopping.
     Stopping,
-    /// The node has as many connections as it takes.
+    /// The node has reached its connection limit.
     Busy,
 }
 
@@ -121,22 +124,24 @@ impl fmt::Display for HandshakeRefusal {
     }
 }
 
-/// Why bytes are no hello, or no answer to one.
+/// An error in decoding a hello or its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// It does not begin as one: something else speaks here, a Kafka client perhaps.
+    /// The message does not start with the magic bytes. The sender uses another protocol, and may be a Kafka
+    /// client.
     #[error("it begins with {0:02x?}, not as a Highwater node does")]
     Magic([u8; 4]),
-    /// A length beyond [`HELLO_BYTES_MAX`].
+    /// The declared length exceeds [`HELLO_BYTES_MAX`].
     #[error("a hello of {0} bytes is beyond {HELLO_BYTES_MAX}")]
     Length(usize),
-    /// The fields do not parse.
+    /// The message's fields cannot be parsed.
     #[error("the hello does not parse")]
     Malformed,
 }
 
-/// How many bytes a hello or an answer has, once its first bytes are there; `None` if more are needed to know.
-/// Refuses what is none before anything is waited or allocated for.
+/// Returns the total size of the hello or reply at the start of `bytes`, or `None` if the prefix is still
+/// incomplete. Rejects a wrong magic or an excessive length before the caller waits for more bytes or
+/// allocates.
 pub fn hello_bytes(bytes: &[u8]) -> Result<Option<usize>, HelloError> {
     let known = bytes.len().min(MAGIC.len());
     if bytes[..known] != MAGIC[..known] {
@@ -150,31 +155,31 @@ pub fn hello_bytes(bytes: &[u8]) -> Result<Option<usize>, HelloError> {
 }
 
 fn fields(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(message).expect("a vector takes any length")
+    postcard::to_allocvec(message).expect("serialising to a vector cannot fail")
 }
 
 fn enclose(fields: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + fields.len());
     bytes.put_slice(&MAGIC);
-    bytes.put_u16(u16::try_from(fields.len()).expect("its long fields are bounded"));
+    bytes.put_u16(u16::try_from(fields.len()).expect("variable-length fields are bounded"));
     bytes.put_slice(fields);
     bytes.freeze()
 }
 
-/// A message, what a later release added behind it, and how many bytes both take.
+/// A decoded handshake message, the trailing bytes after its known fields, and the total size in bytes.
 type Decoded<'a, T> = (T, &'a [u8], usize);
 
-/// The message at the front of `bytes`; `None` while it is not whole.
+/// Decodes the handshake message at the start of `bytes`. Returns `None` while it is incomplete.
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Option<Decoded<'_, T>>, HelloError> {
     let Some(whole) = hello_bytes(bytes)? else { return Ok(None) };
     let Some(fields) = bytes.get(PREFIX_BYTES..whole) else { return Ok(None) };
-    // What a later release added at the end is left over.
+    // Fields that a later release appended remain in the trailing bytes.
     let (message, later) = postcard::take_from_bytes(fields).map_err(|_| HelloError::Malformed)?;
     Ok(Some((message, later, whole)))
 }
 
 impl Hello {
-    /// As bytes.
+    /// Encodes the hello, including its magic and length prefix.
     pub fn encode(&self) -> Bytes {
         let mut fields = fields(self);
         if let Some(address) = self.address.as_ref().filter(|address| address.host.len() <= HOST_BYTES_MAX) {
@@ -183,7 +188,8 @@ impl Hello {
         enclose(&fields)
     }
 
-    /// The hello at the front of `bytes` and how many of them it takes; `None` while it is not whole.
+    /// Decodes the hello at the start of `bytes`, and returns it with its size in bytes. Returns `None` while
+    /// it is incomplete.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, HelloError> {
         let Some((hello, later, whole)) = decode::<Self>(bytes)? else { return Ok(None) };
         let address = postcard::take_from_bytes(later).ok().map(|(address, _)| address);
@@ -192,7 +198,7 @@ impl Hello {
 }
 
 impl HelloAnswer {
-    /// As bytes, with as many of `others` as there is room for ([`HELLO_BYTES_MAX`]).
+    /// Encodes the reply, followed by as many addresses of `other_peers` as fit within [`HELLO_BYTES_MAX`].
     pub fn encode<'a>(&self, others: impl IntoIterator<Item = (BrokerId, &'a PeerAddress)>) -> Bytes {
         let mut fields = fields(self);
         for other in others.into_iter().filter(|(_, address)| address.host.len() <= HOST_BYTES_MAX) {
@@ -205,8 +211,8 @@ impl HelloAnswer {
         enclose(&fields)
     }
 
-    /// The answer at the front of `bytes`, where others are, if it tells, and how many bytes both take; `None` while it
-    /// is not whole.
+    /// Decodes the reply at the start of `bytes`, and returns it with any addresses of other nodes and the
+    /// total size in bytes. Returns `None` while it is incomplete.
     pub fn decode(bytes: &[u8]) -> Result<Option<Answered>, HelloError> {
         let Some((answer, mut later, whole)) = decode(bytes)? else { return Ok(None) };
         let mut others = Vec::new();
@@ -218,34 +224,36 @@ impl HelloAnswer {
     }
 }
 
-/// What two nodes agreed upon.
+/// The result of a successful peer handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// The format of every frame on the connection.
+    /// The negotiated format for all frames on the connection.
     pub format: Format,
-    /// Who is at the other end.
+    /// The identity of the remote node.
     pub peer: PeerIdentity,
 }
 
-/// This side of every hello. Decides; whoever owns the connection says what was decided.
+/// The local node's side of peer handshakes. It builds and validates the messages; the owner of the connection
+/// sends them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalPeer {
-    /// Who this node is.
+    /// The local node's identity.
     pub identity: PeerIdentity,
-    /// Its cluster; `None` until it has joined one.
+    /// The local node's cluster id, or `None` until it has joined a cluster.
     pub cluster_id: Option<String>,
-    /// Where others reach it.
+    /// The address at which peers can reach the local node.
     pub address: Option<PeerAddress>,
 }
 
 impl LocalPeer {
-    /// What this node says when it connects to `to`.
+    /// Builds the hello that this node sends when it connects to node `to`.
     pub fn hello(&self, to: BrokerId, class: Class) -> Hello {
         let (cluster_id, address) = (self.cluster_id.clone(), self.address.clone());
         Hello { formats: FORMATS, cluster_id, from: self.identity, to, class, address }
     }
 
-    /// Judges a hello. `alive` is who of the same id is connected now.
+    /// Validates a received hello and negotiates the frame format. `connected_peer` is the currently connected
+    /// peer with the sender's node id, if any.
     pub fn accept(&self, hello: &Hello, alive: Option<&PeerIdentity>) -> Result<Accepted, HandshakeRefusal> {
         self.accept_in(FORMATS, hello, alive)
     }
@@ -259,7 +267,7 @@ impl LocalPeer {
         let newest = ours.newest_common(hello.formats);
         let format = newest.and_then(Format::of).ok_or(HandshakeRefusal::UnsupportedFormat { ours })?;
         if hello.to != self.identity.id {
-            // The node that is looked for may be in the caller's own cluster: its id says nothing here.
+            // A discovery hello skips the cluster check: the dialer only wants to learn this node's id.
             if hello.to != super::WHOEVER {
                 self.check_cluster(hello.cluster_id.as_deref())?;
             }
@@ -269,7 +277,7 @@ impl LocalPeer {
         Ok(Accepted { format, peer: hello.from })
     }
 
-    /// What this node answers to a hello that it accepted.
+    /// Builds the reply to a hello that this node has accepted.
     pub fn answer(&self, accepted: Accepted) -> HelloAnswer {
         HelloAnswer::Accepted {
             format: accepted.format.version(),
@@ -278,8 +286,9 @@ impl LocalPeer {
         }
     }
 
-    /// Judges the answer to a hello that was meant for `to`. An `Err` with `true` is the other side's refusal, which
-    /// it knows of; one with `false` is ours and has to be told.
+    /// Validates the reply to a hello that was sent to node `to`. The flag in an error is `true` if the peer
+    /// rejected the hello, and `false` if this node rejects the reply, in which case the caller must send the
+    /// rejection to the peer.
     pub fn conclude(
         &self,
         to: BrokerId,
@@ -311,7 +320,8 @@ impl LocalPeer {
         }
     }
 
-    /// What both sides check alike.
+    /// Performs the checks that dialer and listener share: the cluster ids must match, and the peer's node id
+    /// must not be in use on another data directory.
     fn check(
         &self,
         cluster_id: Option<&str>,
@@ -319,7 +329,7 @@ impl LocalPeer {
         alive: Option<&PeerIdentity>,
     ) -> Result<(), HandshakeRefusal> {
         self.check_cluster(cluster_id)?;
-        // Whoever calls us by our own id is another node that was given it.
+        // A peer that presents this node's id is another node that was configured with the same id.
         let holder = if from.id == self.identity.id { Some(&self.identity) } else { alive };
         match holder {
             Some(holder) if !guard!(PeerDirectoryId, holder.directory_id == from.directory_id) => {
@@ -344,7 +354,8 @@ mod tests {
         LocalPeer { identity: identity(id, id as u8), cluster_id, address: None }
     }
 
-    /// A build that speaks these formats; `Format::Next` stands for the release after this one.
+    /// Runs a handshake between two builds that support the given formats. `FrameFormat::Next` represents the
+    /// next release.
     fn meeting(dialer: FormatRange, listener: FormatRange) -> Result<Format, HandshakeRefusal> {
         let hello = Hello { formats: dialer, ..local(1, Some("c")).hello(BrokerId(2), Class::Bulk) };
         local(2, Some("c")).accept_in(listener, &hello, None).map(|accepted| accepted.format)
@@ -356,9 +367,9 @@ mod tests {
         let next = FormatRange { min: 1, max: 2 };
         let after = FormatRange { min: 2, max: 2 };
         assert_eq!(meeting(this, this), Ok(Format::V1));
-        assert_eq!(meeting(next, this), Ok(Format::V1), "a rolling upgrade has begun");
-        assert_eq!(meeting(this, next), Ok(Format::V1), "and the other half of it");
-        assert_eq!(meeting(next, next), Ok(Format::Next), "and is done");
+        assert_eq!(meeting(next, this), Ok(Format::V1), "only the dialer is upgraded");
+        assert_eq!(meeting(this, next), Ok(Format::V1), "only the listener is upgraded");
+        assert_eq!(meeting(next, next), Ok(Format::Next), "both nodes are upgraded");
         assert_eq!(
             meeting(after, this),
             Err(HandshakeRefusal::UnsupportedFormat { ours: this }),
@@ -419,7 +430,7 @@ mod tests {
             assert_eq!(listener.accept(&hello, Some(&alive)).err(), refusal, "{story}");
         }
         let reformatted = hello(Some("here"), identity(1, 7), 2);
-        assert!(listener.accept(&reformatted, None).is_ok(), "a new disk, once the old node is gone");
+        assert!(listener.accept(&reformatted, None).is_ok(), "a new disk is accepted once the old node has disconnected");
     }
 
     #[test]
@@ -436,7 +447,7 @@ mod tests {
             |answer: HelloAnswer, alive: Option<&PeerIdentity>| one.conclude(BrokerId(2), &answer, alive);
         let accepted = Ok(Accepted { format: Format::V1, peer: two });
         assert_eq!(conclude(answer(Some("here"), two), Some(&two)), accepted);
-        assert_eq!(conclude(answer(None, two), None), accepted, "it has not joined yet");
+        assert_eq!(conclude(answer(None, two), None), accepted, "the peer has not joined a cluster yet");
         let foreign = ours(HandshakeRefusal::ForeignCluster { ours: "here".into() });
         assert_eq!(conclude(answer(Some("there"), two), None), foreign);
         let wrong = ours(HandshakeRefusal::WrongNode { id: BrokerId(3) });

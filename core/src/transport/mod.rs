@@ -1,18 +1,25 @@
-//! How nodes reach each other: what a frame is, who sends it, and the two traits between a node and its network.
+//! The interface between a node and its peer network: frames, peer identities, and the traits [`PeerTransport`]
+//! and [`PeerHandler`].
 //!
-//! No socket and no future is in here. A node owns one [`PeerTransport`] and is its [`PeerHandler`]; the transport is
-//! TCP, the same TCP code on a simulated network, or an in-memory network of the simulator.
+//! This module contains no sockets or futures. A node owns one [`PeerTransport`] and implements its
+//! [`PeerHandler`]. The transport is TCP, the same TCP code on a simulated network, or the simulator's
+//! in-memory network.
 //!
 //! ```text
 //!  machine ──effect──> shell ──try_send(to, class, frame)──> PeerTransport ~~~~~> the other node's PeerTransport
 //!                        ▲                                                                 │
-//!                        └───────────── received(from, class, frame), link(peer, event) ◀──┘
+//!                        └──── on_frame(from, class, frame), on_link_event(peer, event) ◀──┘
 //! ```
 //!
-//! **The contract.** Messages are one-way. Of two frames of one class to one peer the first sent arrives first, if
-//! both arrive; any of them may be lost, at any time, without notice: machines retry by their time-outs. Nothing
-//! blocks, every queue is bounded. A frame that arrives is whole, as it was sent, and from the process that its
-//! [`PeerIdentity`] names. What a frame *says* may still be old: epochs in the header are for that.
+//! # Contract
+//!
+//! - Messages are one-way.
+//! - Frames of one class to one peer arrive in the order in which they were sent.
+//! - Any frame may be lost at any time, without notification. State machines retry after their timeouts.
+//! - No call blocks, and every queue is bounded.
+//! - A frame that arrives is complete and unmodified, and comes from the process that its [`PeerIdentity`]
+//!   names.
+//! - A frame's *content* may still be stale; receivers detect that by the epochs in its header.
 
 mod frame;
 mod hello;
@@ -36,29 +43,31 @@ use crate::ids::BrokerId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The listener name under which a registration has a broker's [`PeerAddress`]. Reserved: no client ever sees it.
+/// The listener name under which a broker registration lists its [`PeerAddress`]. The name is reserved, and
+/// clients never see it.
 pub const PEER_LISTENER: &str = "PEER";
 
-/// Whom a hello is for that only asks who is there: no node has this id, so that the answer is a refusal that names the
-/// one that it reached.
+/// The destination id of a hello that only discovers which node listens at an address. No node has this id, so
+/// the receiver rejects the hello with its own id.
 pub const WHOEVER: BrokerId = BrokerId(-1);
 
-/// Which of the two connections to a peer a frame takes, so that heartbeats never wait behind records.
+/// Selects which of the two connections to a peer carries a frame, so that heartbeats never queue after record
+/// data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Class {
-    /// Quorum, heartbeats, registration: small and urgent, handled on the control runtime.
+    /// Small, urgent frames for the quorum, heartbeats and registration, which the control runtime handles.
     Control,
     /// Replication and forwarded requests.
     Bulk,
 }
 
 impl Class {
-    /// Both classes.
+    /// Both traffic classes.
     pub const ALL: [Self; 2] = [Self::Control, Self::Bulk];
 
-    /// The longest frame of the class, its length prefix not counted. A longer one is not sent, and a peer that
-    /// promises one is refused. Bulk carries whole client requests and batches, whose own limit
-    /// (`socket.request.max.bytes`) is 100 MiB.
+    /// Returns the maximum frame size for this class, excluding the length prefix. A larger frame is not sent,
+    /// and a peer that announces one is rejected. Bulk frames carry entire client requests and batches, whose
+    /// own limit (`socket.request.max.bytes`) is 100 MiB.
     pub const fn frame_bytes_max(self) -> usize {
         match self {
             Self::Control => 16 << 20,
@@ -66,7 +75,7 @@ impl Class {
         }
     }
 
-    /// As logs and metrics write it.
+    /// Returns the name of the class for logs and metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Control => "control",
@@ -81,21 +90,22 @@ impl fmt::Display for Class {
     }
 }
 
-/// Who is at the other end: which node, which life of it, on which data directory.
+/// The identity of the process at one end of a peer connection: its node id, incarnation and data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PeerIdentity {
     /// The node's id.
     pub id: BrokerId,
-    /// Drawn anew by every process (KIP-380).
+    /// A random id that each process generates when it starts (KIP-380).
     pub incarnation: [u8; 16],
-    /// Drawn once when the data directory was formatted (KIP-853): a node with a new disk is another replica.
+    /// A random id generated when the data directory was formatted (KIP-853). A node with a new disk is a
+    /// different replica.
     pub directory_id: [u8; 16],
 }
 
-/// Where a peer listens for other nodes.
+/// The address at which a node listens for connections from its peers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PeerAddress {
-    /// A name or an address, without brackets.
+    /// A host name or IP address, without the brackets of IPv6 notation.
     pub host: String,
     pub port: u16,
 }
@@ -109,16 +119,16 @@ impl fmt::Display for PeerAddress {
     }
 }
 
-/// Why a frame was not taken. It will not be sent later either.
+/// The reason why the transport rejected a frame. A rejected frame is dropped, not sent later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// Nobody said where the peer is, and it has not connected to us.
+    /// The peer has no known address and has not connected to this node.
     UnknownPeer,
-    /// There is no connection just now; one is being tried for.
+    /// There is currently no connection to the peer; the transport is trying to establish one.
     NotConnected,
-    /// So much waits for this peer already that one more frame would break the bound.
+    /// The send queue for this peer has no capacity for the frame.
     QueueFull,
-    /// The frame is beyond a limit of its class or of the format.
+    /// The frame exceeds a limit of its traffic class or of the frame format.
     TooLarge,
     /// The transport is stopping.
     Stopped,
@@ -138,26 +148,30 @@ impl fmt::Display for SendError {
 
 impl std::error::Error for SendError {}
 
-/// What happened to the way to a peer. Hints: a link can be up and the peer dead, and the reverse.
+/// A change in the state of the connection to a peer. Events are only hints: a link can be up while the peer is
+/// dead, and vice versa.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// A connection stands: frames can be sent. Said once per connection, so that more than one may come.
+    /// A connection is established, and frames can be sent. Reported once per connection, so a peer can produce
+    /// several of these events.
     Up,
-    /// A connection that stood was ended by the other side or by the network.
+    /// The peer or the network closed an established connection.
     Reset,
-    /// The peer's machine answers and says that nobody listens there. After [`LinkEvent::Reset`], a strong hint that
-    /// the process died.
+    /// The peer's host refused the connection because nothing listens on the port. After [`LinkEvent::Reset`],
+    /// this strongly suggests that the process died.
     Refused,
 }
 
-/// A node's way to all others. Shared; no call ever blocks.
+/// Sends frames from one node to its peers. It is shared between threads, and no method blocks.
 pub trait PeerTransport: Send + Sync {
-    /// Sends a frame, or says why it did not. A frame to the node itself comes back to its own handler, later and
-    /// from another task, so that a machine need not know where its peer is.
+    /// Queues a frame for sending, or returns the reason why it cannot. A frame addressed to the local node
+    /// reaches its own handler later, from another task, so a state machine can treat local and remote peers
+    /// alike.
     fn try_send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError>;
 
-    /// As [`PeerTransport::try_send`], with `parts` behind the frame's payload. A transport that can send from files
-    /// reads them only then. This one reads them now, and loses the frame if it cannot.
+    /// Like [`PeerTransport::try_send`], but appends `parts` to the frame's payload. A transport that can send
+    /// from files reads them only when it sends the frame. The default implementation reads them immediately,
+    /// and silently drops the frame if that fails.
     fn try_send_parts(
         &self,
         to: BrokerId,
@@ -172,43 +186,45 @@ pub trait PeerTransport: Send + Sync {
         self.try_send(to, class, frame)
     }
 
-    /// Tells where a peer listens, or that it is gone. Connections are made and made again from then on, whether or
-    /// not anything is sent. The newest word is tried first, and where nobody is found so, what was told before it; an
-    /// address that is known changes nothing while there is a connection.
+    /// Sets the address of a peer, or removes it with `None`. The transport then connects and reconnects to the
+    /// peer, even if there is nothing to send. It tries the newest address first and falls back to earlier
+    /// ones. Setting an already known address has no effect while a connection exists.
     fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>);
 
-    /// Tells where some node listens of which nobody knows the id: it is asked for until it is known, and has the address
-    /// from then on, if none was told for it meanwhile.
+    /// Discovers the node at `address`, whose id is unknown. The transport retries until it learns the id, and
+    /// then uses `address` for that node unless another address was set in the meantime.
     fn find(&self, at: PeerAddress) {
-        // A network of tests knows its nodes.
+        // Test networks already know all their nodes.
         let _ = at;
     }
 
-    /// Tells which cluster the node belongs to, once a node that had none has learned it.
+    /// Sets the cluster id, once a node that started without one has learned it.
     fn set_cluster_id(&self, cluster_id: &str);
 
-    /// Says goodbye to all and closes, soon; returns at once. Nothing is sent or received afterwards.
+    /// Notifies all peers and closes the connections in the background; returns immediately. No frames are sent
+    /// or received afterwards.
     fn stop(&self);
 }
 
-/// Who hears what comes from other nodes. Called from the transport's tasks, without any lock held: control frames on
-/// the control runtime, bulk frames on the other. Must not block.
+/// Receives frames and link events from a [`PeerTransport`]. The transport calls it from its own tasks without
+/// holding a lock: on the control runtime for control frames, and on the other runtime for bulk frames. Methods
+/// must not block.
 pub trait PeerHandler: Send + Sync {
-    /// A frame arrived. Frames of one class from one connection come one after the other.
+    /// Handles a received frame. Frames of one class from one connection are delivered sequentially.
     fn received(&self, from: &PeerIdentity, class: Class, frame: Frame);
 
-    /// Something happened to the way to a peer.
+    /// Handles a change in the state of the connection to `peer`.
     fn link(&self, peer: BrokerId, link: LinkEvent);
 
-    /// A peer has called, and says that it listens there.
+    /// Handles an incoming connection on which `peer` announced `from` as its listening address.
     fn called(&self, peer: BrokerId, from: &PeerAddress) {
-        // Not every handler keeps addresses.
+        // Not every handler tracks addresses.
         let _ = (peer, from);
     }
 
-    /// Where a peer should be, a node of another cluster has answered.
+    /// Handles the discovery that the node at the address of `peer` belongs to another cluster, `cluster_id`.
     fn strange(&self, peer: BrokerId, cluster_id: &str) {
-        // Not every handler tells operators.
+        // Not every handler reports this to operators.
         let _ = (peer, cluster_id);
     }
 }

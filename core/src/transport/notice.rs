@@ -1,39 +1,43 @@
-//! What one transport says to the other, in frames of [`FrameKind::Link`] that no handler sees.
+//! Control messages between two transports. They travel in [`FrameKind::Link`] frames, which never reach a
+//! handler.
 
 use super::hello::HOST_BYTES_MAX;
 use super::{Frame, FrameError, FrameKind, HandshakeRefusal, PeerAddress};
 use crate::ids::BrokerId;
 use serde::{Deserialize, Serialize};
 
-/// The version of notices that [`Notice::frame`] writes.
+/// The frame version that [`LinkMessage::to_frame`] writes.
 const VERSION: u8 = 0;
 
-/// A word between transports. Grows at the end only; a notice of a later build is passed over.
+/// A control message between two transports. New variants must be appended; receivers ignore variants that they
+/// do not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Notice {
-    /// Nothing else was to be said for a while, and the connection is alive.
+    /// Shows that an otherwise idle connection is still alive.
     KeepAlive,
-    /// The process stops in an orderly way and closes the connection.
+    /// The sending process is shutting down gracefully and closes the connection.
     Stopping,
-    /// The side that connected cannot use what the answer to its hello said.
+    /// The dialer rejects the reply to its hello, for this reason.
     Refused(HandshakeRefusal),
-    /// Another node has moved, and called from its new place: two that move at once do not know where to call each other.
+    /// A third node has connected to the sender from a new address. The sender relays this because two nodes
+    /// that move at the same time cannot find each other.
     Moved {
-        /// Who.
+        /// The node that has moved.
         peer: BrokerId,
-        /// Where it listens now.
+        /// The moved node's new listening address.
         to: PeerAddress,
     },
 }
 
 impl Notice {
-    /// The notice as a frame.
+    /// Encodes the message as a link frame.
     pub fn frame(&self) -> Frame {
-        let header = postcard::to_allocvec(self).expect("a vector takes any length");
+        let header = postcard::to_allocvec(self).expect("serialising to a vector cannot fail");
         Frame::new(FrameKind::Link, VERSION, header)
     }
 
-    /// The notice of a frame of [`FrameKind::Link`]; `None` for one that only a later build knows.
+    /// Decodes the message in a [`FrameKind::Link`] frame. Returns `None` for a variant or version that only a
+    /// later build knows.
     pub fn decode(frame: &Frame) -> Result<Option<Self>, FrameError> {
         const KINDS: u8 = 4;
         match frame.header.first() {

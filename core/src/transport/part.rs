@@ -1,4 +1,5 @@
-//! What follows the head of a frame or an answer: bytes in memory, or bytes that a host reads from a file when they are sent.
+//! The payload of a peer frame or a response: bytes in memory, or a file range that the host reads only when it
+//! sends it.
 
 use bytes::Bytes;
 use std::any::Any;
@@ -6,40 +7,41 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fmt, io};
 
-/// A stretch of a file that belongs to an answer, read only when the socket can take it.
+/// A byte range of a file that is part of a response, and is read only when the socket is ready for it.
 ///
-/// `Any` is a supertrait so that a stream which sends files by itself can look for its own type.
+/// `Any` is a supertrait so that a stream with zero-copy file support can downcast to its own implementation.
 pub trait FilePart: Any + Send + Sync {
-    /// How many bytes the stretch has. All of them are promised to the peer: a file that turns out shorter
-    /// costs the connection.
+    /// Returns the length of the range in bytes. The peer receives this length in advance, so the connection is
+    /// closed if the file turns out to be shorter.
     fn len(&self) -> u64;
 
-    /// Whether there is nothing to send.
+    /// Whether the range is empty.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Reads at `pos`, counted from the beginning of the stretch, into `buf`. May read less, but not nothing.
+    /// Reads into `buf` from `pos`, relative to the start of the range. It may read fewer bytes than requested,
+    /// but must read at least one.
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize>;
 
-    /// As [`FilePart::read_at`], for files whose bytes may have to be brought in first: `Pending` parks the
+    /// Like [`FilePart::read_at`], for files whose data may have to be loaded first. `Pending` suspends the
     /// connection until the waker is woken.
     fn poll_read_at(&self, _cx: &mut Context<'_>, pos: u64, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         Poll::Ready(self.read_at(pos, buf))
     }
 }
 
-/// A piece of a frame or an answer behind its head.
+/// One part of the payload that follows the head of a peer frame or a response.
 #[derive(Clone)]
 pub enum Part {
-    /// Bytes in memory, never copied if they are many.
+    /// Bytes in memory. Large buffers are sent without copying.
     Bytes(Bytes),
-    /// Bytes in a file.
+    /// A byte range of a file.
     File(Arc<dyn FilePart>),
 }
 
 impl Part {
-    /// How many bytes it has.
+    /// Returns the size of the part in bytes.
     pub fn size(&self) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes.len() as u64,
@@ -47,7 +49,7 @@ impl Part {
         }
     }
 
-    /// Its bytes, read now.
+    /// Returns the contents of the part. A file range is read immediately.
     pub fn into_bytes(self) -> io::Result<Bytes> {
         let file = match self {
             Self::Bytes(bytes) => return Ok(bytes),

@@ -1,11 +1,13 @@
-//! The questions that a process has put to other nodes, by the number that their answers name.
+//! Tracks the requests that a process has sent to other nodes, by the correlation id that their replies carry.
 
 use crate::random::first_number;
 use crate::sorted::SortedMap;
 
-/// Open questions, oldest first. `W` is what waits for an answer.
+/// The requests that await a reply from another node, oldest first. `W` is the waiter that is stored for each
+/// request.
 ///
-/// No number is given twice, and each process begins elsewhere. So a late answer, or one to an earlier process, finds nobody.
+/// Correlation ids are never reused, and each process starts at a different id. A late reply, or a reply to an
+/// earlier process, therefore matches no request.
 #[derive(Debug)]
 pub struct OpenQuestions<W> {
     number_last: u64,
@@ -13,44 +15,44 @@ pub struct OpenQuestions<W> {
 }
 
 impl<W> OpenQuestions<W> {
-    /// No questions. The first number follows from the seed of the process.
+    /// Creates an empty table whose first correlation id derives from the process's `seed`.
     pub const fn new(seed: u64) -> Self {
         Self { number_last: first_number(seed), waiting: SortedMap::new() }
     }
 
-    /// Opens a question, and returns its number. `waiting` gets the number, too.
+    /// Registers a request and returns its correlation id. `make_waiter` builds the waiter from that id.
     pub fn open(&mut self, waiting: impl FnOnce(u64) -> W) -> u64 {
         self.number_last += 1;
         self.waiting.insert(self.number_last, waiting(self.number_last));
         self.number_last
     }
 
-    /// Closes a question; `None` if it is not open.
+    /// Removes a request and returns its waiter, or `None` if the request is not pending.
     pub fn close(&mut self, number: u64) -> Option<W> {
         self.waiting.remove(&number)
     }
 
-    /// Closes all questions for which `is_over` holds.
+    /// Removes all requests whose waiter satisfies `predicate`, and returns those waiters.
     pub fn close_if(&mut self, mut is_over: impl FnMut(&mut W) -> bool) -> Vec<W> {
         self.waiting.take_if(|_, waiting| is_over(waiting)).into_iter().map(|(_, waiting)| waiting).collect()
     }
 
-    /// What waits for the answer of this number.
+    /// Returns the waiter of the pending request with this correlation id.
     pub fn get_mut(&mut self, number: u64) -> Option<&mut W> {
         self.waiting.get_mut(&number)
     }
 
-    /// All that waits.
+    /// Iterates over the waiters of all pending requests, oldest first.
     pub fn values(&self) -> impl Iterator<Item = &W> {
         self.waiting.values()
     }
 
-    /// All that waits, to change it.
+    /// Iterates mutably over the waiters of all pending requests, oldest first.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut W> {
         self.waiting.values_mut()
     }
 
-    /// How many questions are open.
+    /// Returns the number of pending requests.
     pub fn count(&self) -> usize {
         self.waiting.len()
     }

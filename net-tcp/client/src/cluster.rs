@@ -1,4 +1,5 @@
-//! A cluster as a client sees it: bootstrap addresses, who leads what, one connection per broker, retries.
+//! The client's handle to a cluster: bootstrap addresses, partition leaders, one connection per broker, and
+//! retries.
 
 mod brokers;
 mod starting;
@@ -17,21 +18,22 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How old metadata may be before another broker is asked next time.
+/// The maximum age of a broker's metadata, in milliseconds. If it is older, the client sends its next metadata
+/// request to another broker.
 const AGE_MS_MAX: i64 = 2000;
 
-/// How a client treats its cluster.
+/// The timeouts, retry policy and connection options of a [`Cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterOptions {
-    /// For each connection.
+    /// The options for each broker connection.
     pub client: ClientOptions,
-    /// Longest time for one call with all its retries (`default.api.timeout.ms`).
+    /// The timeout for one call, including all its retries (`default.api.timeout.ms`).
     pub call_max: Duration,
-    /// First pause before a retry (`retry.backoff.ms`).
+    /// The initial backoff before a retry (`retry.backoff.ms`).
     pub retry_backoff: Duration,
-    /// Longest pause before a retry (`retry.backoff.max.ms`).
+    /// The maximum backoff before a retry (`retry.backoff.max.ms`).
     pub retry_backoff_max: Duration,
-    /// Whether asking for a topic may create it (`allow.auto.create.topics`).
+    /// Whether a metadata request for an unknown topic may create that topic (`allow.auto.create.topics`).
     pub allow_auto_topic_creation: bool,
 }
 
@@ -47,17 +49,17 @@ impl Default for ClusterOptions {
     }
 }
 
-/// Where a broker is. Shown as it is written: `host:port`.
+/// The network address of a broker. It displays as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokerAddress {
-    /// Name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// TCP port.
+    /// The TCP port.
     pub port: u16,
 }
 
 impl BrokerAddress {
-    /// Reads `host:port`, `[v6]:port` included. As in Java, a protocol before it (`SSL://`) is passed over.
+    /// Parses `host:port` or `[v6]:port`. Like the Java client, it ignores a protocol prefix such as `SSL://`.
     pub fn parse(address: &str) -> Result<Self, ClientError> {
         let wrong = || ClientError::Address(address.into());
         let without_protocol = address.split_once("://").map_or(address, |(_, rest)| rest);
@@ -79,27 +81,27 @@ impl fmt::Display for BrokerAddress {
     }
 }
 
-/// A topic as the metadata last told.
+/// A topic as described by the latest metadata response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its id; zero from a broker that has none.
+    /// The topic's id, or zero if the broker does not support topic ids.
     pub id: Uuid,
-    /// Its partitions by index.
+    /// The topic's partitions, by index.
     pub partitions: BTreeMap<PartitionIndex, Partition>,
 }
 
-/// A partition as the metadata last told.
+/// A partition's leadership as described by the latest metadata response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// Who leads it, if anybody.
+    /// The partition's leader, or `None` if it has no leader.
     pub leader: Option<BrokerId>,
-    /// In which epoch.
+    /// The partition's current leader epoch.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A client's view of a cluster. Cheap to clone; clones share connections and metadata.
+/// A client's handle to a cluster. It is cheap to clone, and clones share connections and metadata.
 #[derive(Debug)]
 pub struct Cluster<D> {
     dial: Arc<D>,
@@ -113,65 +115,67 @@ impl<D> Clone for Cluster<D> {
 }
 
 impl<D: Dial> Cluster<D> {
-    /// A view of the cluster that `bootstrap` (`host:port`, separated by commas) belongs to. Connects when first
-    /// used.
+    /// Creates a handle to the cluster at `bootstrap`, a comma-separated list of `host:port` addresses. It
+    /// connects on first use.
     pub fn new(dial: D, bootstrap: &str, options: ClusterOptions) -> Result<Self, ClientError> {
         let bootstrap = bootstrap.split(',').map(BrokerAddress::parse).collect::<Result<Vec<_>, _>>()?;
         let dial = Arc::new(dial);
         Ok(Self { brokers: Brokers::new(dial.clone(), bootstrap, options), dial })
     }
 
-    /// The options it was made with.
+    /// Returns the options with which this handle was created.
     pub fn options(&self) -> &ClusterOptions {
         self.brokers.options()
     }
 
-    /// How it connects to brokers, and logs in there.
+    /// Returns the dialer that connects and authenticates to the brokers.
     pub fn dialer(&self) -> &D {
         &self.dial
     }
 
-    /// The cluster's id, once known.
+    /// Returns the cluster id, or `None` until a broker has reported it.
     pub fn cluster_id(&self) -> Option<String> {
         self.brokers.cluster_id()
     }
 
-    /// For how long nobody of the cluster could be reached, and why. `None` while a connection stands, or nobody tries.
+    /// Returns how long all brokers have been unreachable, and the error. Returns `None` while a connection
+    /// exists or no call is trying to connect.
     pub fn unreached(&self) -> Option<(Duration, ClientError)> {
         self.brokers.unreached()
     }
 
-    /// What calls wait for at the moment, the longest wait first.
+    /// Returns the resources that calls are currently waiting for, longest wait first.
     pub fn waits(&self) -> Vec<Wait> {
         self.brokers.waits()
     }
 
-    /// Where it was first told to ask.
+    /// Returns the bootstrap addresses with which this handle was created.
     pub fn bootstrap(&self) -> &[BrokerAddress] {
         self.brokers.bootstrap()
     }
 
-    /// The brokers that were last told of.
+    /// Returns the brokers listed in the latest metadata.
     pub fn brokers(&self) -> BTreeMap<BrokerId, BrokerAddress> {
         self.brokers.brokers()
     }
 
-    /// The name of a topic that was last told of with this id.
+    /// Looks up a topic's name by its id in the cached metadata.
     pub fn topic_name(&self, id: Uuid) -> Option<String> {
         self.brokers.topic_name(id)
     }
 
-    /// Sends to any broker that can be reached, with retries.
+    /// Sends a request to any reachable broker, with retries.
     pub async fn send<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
         Ok(self.retry(|| self.brokers.ask(request)).await?.1)
     }
 
-    /// Sends to any broker that can be reached, once. That broker has [`ClientOptions::request_max`] for its answer.
+    /// Sends a request to any reachable broker, without retries. The broker must respond within
+    /// [`ClientOptions::request_max`].
     pub async fn send_once<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
         Ok(self.brokers.ask(request).await?.1)
     }
 
-    /// Sends to one broker, once. A broker that is not known is asked for.
+    /// Sends a request to `broker`, without retries. Refreshes the metadata first if the broker is unknown.
     pub async fn send_to<R: Request + Sync>(
         &self,
         broker: BrokerId,
@@ -180,7 +184,7 @@ impl<D: Dial> Cluster<D> {
         self.brokers.send_to(broker, request).await
     }
 
-    /// Runs a call again while it fails with an error that may pass, up to [`ClusterOptions::call_max`].
+    /// Repeats `call` while it fails with a retriable error, for at most [`ClusterOptions::call_max`].
     pub async fn retry<T, F>(&self, call: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
@@ -188,12 +192,12 @@ impl<D: Dial> Cluster<D> {
         self.brokers.retry(call).await
     }
 
-    /// A connection to `broker`, shared with all who ask for it.
+    /// Returns the shared connection to `broker`, connecting if necessary.
     pub async fn broker(&self, broker: BrokerId) -> Result<Connection, ClientError> {
         self.brokers.broker(broker).await
     }
 
-    /// A connection to `broker` that is the caller's alone.
+    /// Opens a new connection to `broker` for the caller's exclusive use.
     pub async fn dedicated(
         &self,
         broker: BrokerId,
@@ -202,9 +206,10 @@ impl<D: Dial> Cluster<D> {
         self.brokers.dedicated(broker, options).await
     }
 
-    /// Sends to the controller, or to any broker where none is known; once, because what it asks for may be done although
-    /// no answer came. Reaching the controller is tried again: the others name one that died until they have elected
-    /// the next.
+    /// Sends a request to the controller, or to any broker if no controller is known.
+    ///
+    /// The request is sent only once, because it may have taken effect even if no response arrives. Connecting
+    /// to the controller is retried, because brokers report a dead controller until its successor is elected.
     pub async fn send_to_controller<R: Request + Sync>(
         &self,
         request: &R,
@@ -212,18 +217,19 @@ impl<D: Dial> Cluster<D> {
         self.brokers.controller().await?.send(request).await
     }
 
-    /// A connection to whichever broker answers: one that is connected, a known one, a bootstrap address.
+    /// Returns a connection to any reachable broker. Tries connected brokers first, then known brokers, then
+    /// the bootstrap addresses.
     pub async fn any(&self) -> Result<Connection, ClientError> {
         self.brokers.any().await
     }
 
-    /// What is known of a topic; asked for, with retries, if nothing is. Some partitions may have no leader: the others
-    /// can be used.
+    /// Returns a topic's cached metadata, or fetches it with retries. Some partitions may have no leader; the
+    /// others are still usable.
     pub async fn topic(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
         self.brokers.topic(name).await
     }
 
-    /// Who leads a partition, and in which epoch. Retries until somebody does.
+    /// Returns a partition's leader and leader epoch. Retries while the partition has no leader.
     pub async fn leader(
         &self,
         topic: &str,
@@ -232,27 +238,28 @@ impl<D: Dial> Cluster<D> {
         self.brokers.leader(topic, partition).await
     }
 
-    /// Who leads a partition, with the topic's id, as far as known without asking.
+    /// Returns a partition's leader and the topic's id from the cached metadata, without sending a request.
     pub fn known_leader(&self, topic: &str, partition: PartitionIndex) -> Option<(BrokerId, Uuid)> {
         self.brokers.known_leader(topic, partition)
     }
 
-    /// Forgets a topic's metadata, which an answer has shown to be stale.
+    /// Discards a topic's cached metadata, after a response has shown it to be stale.
     pub fn forget(&self, topic: &str) {
         self.brokers.forget(topic);
     }
 
-    /// Asks for metadata: of all topics, or of those named (none of them: brokers only).
+    /// Fetches metadata for the given topics, or for all topics if `topics` is `None`. An empty list fetches
+    /// only the brokers.
     pub async fn refresh(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
         self.brokers.refresh(topics).await
     }
 
-    /// Who coordinates a group, with retries.
+    /// Finds the coordinator of a group, with retries.
     pub async fn coordinator(&self, group: &str) -> Result<BrokerId, ClientError> {
         self.brokers.coordinator(group).await
     }
 
-    /// Who coordinates a transactional id, with retries.
+    /// Finds the coordinator of a transactional id, with retries.
     pub async fn transaction_coordinator(&self, id: &str) -> Result<BrokerId, ClientError> {
         self.brokers.transaction_coordinator(id).await
     }
@@ -268,7 +275,7 @@ impl Topic {
         Self { name: name.into(), id: topic.topic_id, partitions: partitions.collect() }
     }
 
-    /// Who leads a partition, and in which epoch.
+    /// Returns a partition's leader and leader epoch, or an error if the partition is unknown or has no leader.
     pub fn leader(&self, partition: PartitionIndex) -> Result<(BrokerId, LeaderEpoch), ClientError> {
         let partition = self.partitions.get(&partition);
         let partition = partition.ok_or(ClientError::kafka(ErrorCode::UnknownTopicOrPartition))?;

@@ -1,8 +1,8 @@
-//! One connection to one broker: typed requests, pipelined, answered in order.
+//! A connection to one broker, which pipelines typed requests and receives their responses in order.
 //!
-//! A task owns the stream and both directions of it. Handles are cheap to clone; when the last is dropped, the
-//! connection closes. A request that is not answered in time ends the connection, as in Kafka's own clients: all
-//! behind it on the same stream would be late, too.
+//! A background task owns both directions of the stream. Handles are cheap to clone, and the connection closes
+//! when the last one is dropped. As in Kafka's own clients, a request timeout closes the connection, because
+//! all later responses on the stream would be late too.
 
 use super::{Call, ClientError, Dial, Login};
 use crate::frames::Frames;
@@ -24,18 +24,18 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-/// What every connection of a client has in common.
+/// The options that apply to every broker connection of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientOptions {
-    /// What the client calls itself in every request.
+    /// The client id sent in every request.
     pub client_id: String,
-    /// Longest wait for a connection to be made (`socket.connection.setup.timeout.ms`).
+    /// The timeout for establishing a connection (`socket.connection.setup.timeout.ms`).
     pub connect_max: Duration,
-    /// Longest wait for an answer (`request.timeout.ms`).
+    /// The timeout for a response (`request.timeout.ms`).
     pub request_max: Duration,
-    /// Requests under way on one connection; more wait for their turn.
+    /// The maximum number of in-flight requests on one connection. Further requests wait.
     pub requests_in_flight_max: usize,
-    /// Longest answer taken.
+    /// The maximum size of a response that the client accepts.
     pub response_bytes_max: usize,
 }
 
@@ -51,7 +51,7 @@ impl Default for ClientOptions {
     }
 }
 
-/// A handle to one connection.
+/// A cloneable handle to a connection to one broker.
 #[derive(Clone, Debug)]
 pub struct Connection {
     shared: Arc<Shared>,
@@ -59,10 +59,11 @@ pub struct Connection {
     versions: Arc<BTreeMap<i16, (i16, i16)>>,
 }
 
+/// The state that a connection's handles share with its background task.
 #[derive(Debug)]
 struct Shared {
     options: ClientOptions,
-    /// Bounds what is under way, and with it the queue of frames.
+    /// Limits the number of in-flight requests, which also bounds the queue of outgoing frames.
     room: Arc<Semaphore>,
     calls: Mutex<Calls>,
     overdue: Notify,
@@ -72,25 +73,27 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Calls {
     correlation_id_next: i32,
-    /// Who waits, in the order sent: answers come in that order (Kafka's protocol guide).
+    /// The in-flight requests in the order in which they were sent. Kafka's protocol guarantees that responses
+    /// arrive in that order.
     waiting: VecDeque<Waiting>,
     ended: Option<ClientError>,
-    /// Requests that wait for the end of a new login, during which a broker takes no others.
+    /// Requests deferred until SASL authentication completes, because the broker accepts no other requests
+    /// meanwhile. `None` outside authentication.
     held: Option<Vec<(Bytes, Option<Waiting>)>>,
 }
 
 #[derive(Debug)]
 struct Waiting {
     correlation_id: i32,
-    /// None for a request that is not Kafka's.
+    /// The request's API key, or `None` for a Highwater-specific request.
     key: Option<ApiKey>,
     since: Instant,
     answer: oneshot::Sender<Result<Bytes, ClientError>>,
-    /// Held until answered, whether or not the caller still waits.
+    /// The in-flight permit, held until the response arrives even if the caller has stopped waiting.
     _room: OwnedSemaphorePermit,
 }
 
-/// A request that is sent and not yet answered.
+/// A request that has been sent and whose response can be awaited.
 #[derive(Debug)]
 #[must_use = "the answer may be an error"]
 pub struct Pending<R> {
@@ -99,7 +102,7 @@ pub struct Pending<R> {
     request: PhantomData<fn() -> R>,
 }
 
-/// The part of a [`Pending`] that is the same for all requests.
+/// The non-generic part of a [`Pending`], which receives the raw response frame.
 #[derive(Debug)]
 struct Answer {
     frame: oneshot::Receiver<Result<Bytes, ClientError>>,
@@ -108,7 +111,7 @@ struct Answer {
 }
 
 impl Connection {
-    /// Connects to a broker and learns what it speaks.
+    /// Connects to a broker, negotiates API versions, and authenticates if the dialer has credentials.
     pub async fn connect<D: Dial>(
         dial: &D,
         host: &str,
@@ -126,7 +129,7 @@ impl Connection {
         timeout(connect_max, connected).await.map_err(|_| ClientError::TimedOut)?
     }
 
-    /// Speaks on a stream that is connected already, and learns what the broker speaks.
+    /// Creates a connection on an already connected stream, and negotiates API versions.
     pub async fn open<S: Stream>(stream: S, options: ClientOptions) -> Result<Self, ClientError> {
         let shared = Arc::new(Shared {
             room: Arc::new(Semaphore::new(options.requests_in_flight_max.max(1))),
@@ -150,7 +153,7 @@ impl Connection {
         })
     }
 
-    /// Logs in, and again before each session ends (KIP-368).
+    /// Authenticates with SASL, and schedules re-authentication before each session expires (KIP-368).
     pub fn log_in<'a>(
         &'a self,
         login: &'a Login,
@@ -176,13 +179,14 @@ impl Connection {
             if timeout(time, shared.ended.notified()).await.is_err()
                 && let Some(frames) = frames.upgrade()
             {
-                // A failure ends the connection, and its callers hear why.
+                // A failure closes the connection, which reports the error to its callers.
                 let _ = Self { shared, frames, versions }.log_in(&login).await;
             }
         });
     }
 
-    /// Called under the lock, so that frames and those who wait are in one order.
+    /// Queues a frame for sending, or defers it during authentication. The caller holds the lock on the request
+    /// queue, so that frames and in-flight requests have the same order.
     fn enqueue(&self, calls: &mut Calls, frame: Bytes, waiting: Option<Waiting>) -> Result<(), ClientError> {
         if let Some(held) = &mut calls.held
             && !waiting.as_ref().is_some_and(|waiting| waiting.key.is_some_and(is_login))
@@ -194,7 +198,8 @@ impl Connection {
         self.frames.send(frame).map_err(|_| ClientError::Closed)
     }
 
-    /// Asks in the newest version and, if the broker is older, in the newest of its own (KIP-511).
+    /// Fetches the broker's API version ranges. Sends the newest ApiVersions version first, and falls back to
+    /// the broker's newest if the broker is older (KIP-511).
     async fn negotiate(&self) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: SchemaRegistryRequest::SOFTWARE.into(),
@@ -203,7 +208,8 @@ impl Connection {
         let newest = ApiVersionsRequest::VERSIONS.max;
         let frame = self.begin_in(&request, newest).await?.answer.frame().await?;
         let answer = if frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
-            // The refusal comes in version 0. Kafka lists only ApiVersions itself there, and before 2.4 nothing at all.
+            // The rejection uses version 0. Kafka lists only ApiVersions itself in it, and before 2.4 lists
+            // nothing.
             let (_, refusal) = decode_response::<ApiVersionsRequest>(&frame, 0)?;
             let own = refusal.api_keys.iter().find(|api| api.api_key == ApiKey::ApiVersions.code());
             let version = own.map_or(0, |api| api.max_version.clamp(0, newest));
@@ -217,7 +223,7 @@ impl Connection {
         Ok(answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
     }
 
-    /// The newest version of `R` that both sides speak.
+    /// Returns the newest version of `R` that both client and broker support.
     pub fn version<R: Request>(&self) -> Result<i16, ClientError> {
         let unsupported = ClientError::UnsupportedApi(R::KEY);
         let &(min, max) = self.versions.get(&R::KEY.code()).ok_or(unsupported.clone())?;
@@ -225,17 +231,18 @@ impl Connection {
         if version >= min.max(R::VERSIONS.min) { Ok(version) } else { Err(unsupported) }
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         self.begin(request).await?.answer().await
     }
 
-    /// Sends a request, after waiting for its turn. Requests leave in the order in which this is done.
+    /// Sends a request without waiting for its response. Waits first if the connection is at its in-flight
+    /// limit. Requests are sent in the order in which these calls complete.
     pub async fn begin<R: Request>(&self, request: &R) -> Result<Pending<R>, ClientError> {
         self.begin_in(request, self.version::<R>()?).await
     }
 
-    /// As [`Connection::begin`], in a version of the caller's choice.
+    /// Like [`Connection::begin`], with an API version that the caller chooses.
     pub async fn begin_in<R: Request>(&self, request: &R, version: i16) -> Result<Pending<R>, ClientError> {
         let frame = |correlation_id, client_id: &str| {
             request_frame(request, version, correlation_id, Some(client_id))
@@ -243,9 +250,9 @@ impl Connection {
         self.begin_frame(Some(R::KEY), version, frame).await
     }
 
-    /// Calls the REST API of the broker's schema registry, with the rights of this connection's user.
+    /// Calls the REST API of the broker's schema registry, with the permissions of this connection's principal.
     ///
-    /// Fails with `UNSUPPORTED_VERSION` if the broker has no registry: it is Kafka, or an older Highwater.
+    /// Fails with `UNSUPPORTED_VERSION` if the broker has no registry, as with Kafka or an older Highwater.
     #[doc(hidden)]
     pub async fn schema_registry(
         &self,
@@ -260,9 +267,10 @@ impl Connection {
         Ok(SchemaRegistryResponse::from_frame(&pending.answer.frame().await?)?)
     }
 
-    /// One step of `highwater restore`.
+    /// Sends one request of the `highwater restore` command.
     ///
-    /// Fails with `UNSUPPORTED_VERSION` if the broker cannot restore: it is Kafka, or an older Highwater.
+    /// Fails with `UNSUPPORTED_VERSION` if the broker cannot restore backups, as with Kafka or an older
+    /// Highwater.
     #[doc(hidden)]
     pub async fn restore(&self, request: &RestoreRequest) -> Result<RestoreResponse, ClientError> {
         if !self.versions.contains_key(&RestoreRequest::KEY) {
@@ -274,9 +282,10 @@ impl Connection {
         Ok(RestoreResponse::from_frame(&pending.answer.frame().await?)?)
     }
 
-    /// One step of `highwater mirror`.
+    /// Sends one request of the `highwater mirror` command.
     ///
-    /// Fails with `UNSUPPORTED_VERSION` if the broker has no mirrors: it is Kafka, or an older Highwater.
+    /// Fails with `UNSUPPORTED_VERSION` if the broker does not support mirrors, as with Kafka or an older
+    /// Highwater.
     #[doc(hidden)]
     pub async fn mirror(&self, request: &MirrorRequest) -> Result<MirrorResponse, ClientError> {
         if !self.versions.contains_key(&MirrorRequest::KEY) {
@@ -288,7 +297,8 @@ impl Connection {
         Ok(MirrorResponse::from_frame(&pending.answer.frame().await?)?)
     }
 
-    /// Sends the frame that `encode` makes from a correlation id and the client id.
+    /// Acquires an in-flight permit, and sends the frame that `encode` builds from a correlation id and the
+    /// client id.
     async fn begin_frame<R>(
         &self,
         key: Option<ApiKey>,
@@ -333,7 +343,7 @@ impl Connection {
         Ok(Answer { frame: answer, deadline, shared: self.shared.clone() })
     }
 
-    /// Sends a request that the broker does not answer (a produce without acks).
+    /// Sends a request to which the broker does not respond, namely a Produce request with `acks=0`.
     pub fn send_unanswered<R: Request>(&self, request: &R) -> Result<(), ClientError> {
         let version = self.version::<R>()?;
         let mut calls = self.shared.calls();
@@ -346,33 +356,34 @@ impl Connection {
         self.enqueue(&mut calls, frame, None)
     }
 
-    /// Whether the connection ended.
+    /// Whether the connection has closed.
     pub fn is_closed(&self) -> bool {
         self.shared.calls().ended.is_some()
     }
 
-    /// A look at what is under way, for as long as the connection lasts.
+    /// Returns a monitor for the connection's in-flight requests, which does not keep the connection open.
     pub(super) fn watch(&self) -> Watch {
         Watch(Arc::downgrade(&self.shared))
     }
 }
 
-/// The requests of a login pass those that are held, and need no room among them.
+/// Whether `key` is a SASL request. Such requests bypass the deferred requests and need no in-flight permit.
 const fn is_login(key: ApiKey) -> bool {
     matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
 }
 
-/// Sees what a connection waits for, and does not keep it.
+/// A weak handle that observes a connection's in-flight requests without keeping the connection open.
 #[derive(Debug)]
 pub(super) struct Watch(Weak<Shared>);
 
 impl Watch {
-    /// Whether there is nothing more to see.
+    /// Whether the monitored connection has closed or been dropped.
     pub(super) fn is_over(&self) -> bool {
         self.0.upgrade().is_none_or(|shared| shared.calls().ended.is_some())
     }
 
-    /// The request whose answer is due next, and since when.
+    /// Returns the API key and send time of the oldest in-flight request. Returns `None` if there is none, or
+    /// if it is Highwater-specific.
     pub(super) fn awaited(&self) -> Option<(ApiKey, Instant)> {
         let shared = self.0.upgrade()?;
         let calls = shared.calls();
@@ -382,7 +393,7 @@ impl Watch {
 }
 
 impl<R: Request> Pending<R> {
-    /// Waits for the answer.
+    /// Waits for the response and decodes it.
     pub async fn answer(self) -> Result<R::Response, ClientError> {
         let version = self.version;
         let frame = self.answer.frame().await?;
@@ -391,7 +402,7 @@ impl<R: Request> Pending<R> {
 }
 
 impl Answer {
-    /// Waits for the answer as it came.
+    /// Waits for the raw response frame. A timeout closes the connection.
     fn frame(self) -> Call<'static, Bytes> {
         Box::pin(async move {
             match timeout(left_until(self.deadline), self.frame).await {
@@ -410,12 +421,13 @@ impl Shared {
         self.calls.lock()
     }
 
-    /// What a caller hears who comes after the end. A refusal by TLS can arrive before the first request has left.
+    /// Returns the error for a request made after the connection closed: the cause if it is not retriable, and
+    /// otherwise `Closed`. A TLS rejection can arrive before the first request is sent.
     fn closed(&self) -> ClientError {
         self.calls().ended.clone().filter(|cause| !cause.is_retriable()).unwrap_or(ClientError::Closed)
     }
 
-    /// Fails all that wait, and all that come.
+    /// Marks the connection as closed, and fails all in-flight, deferred and future requests.
     fn end(&self, error: ClientError) {
         let waiting = {
             let mut calls = self.calls();
@@ -426,13 +438,14 @@ impl Shared {
         self.ended.notify_one();
         self.room.close();
         for call in waiting {
-            // Nobody may wait any more.
+            // The caller may have stopped waiting.
             let _ = call.answer.send(Err(error.clone()));
         }
     }
 }
 
-/// The connection's task: both directions at once, until one of them ends.
+/// The connection's background task, which reads and writes concurrently until either direction ends or a
+/// request times out.
 async fn drive<S: Stream>(stream: S, mut frames: mpsc::UnboundedReceiver<Bytes>, shared: Arc<Shared>) {
     let (reader, writer) = tokio::io::split(stream);
     let error = tokio::select! {
@@ -441,7 +454,7 @@ async fn drive<S: Stream>(stream: S, mut frames: mpsc::UnboundedReceiver<Bytes>,
         error = read(reader, &shared) => error,
         error = write(writer, &mut frames) => error,
     };
-    // The queue lives until here, so that nobody finds it closed before the cause is noted.
+    // The frame queue outlives this call, so that no sender finds it closed before the cause is recorded.
     shared.end(error);
 }
 
@@ -453,7 +466,7 @@ async fn write<S: Stream>(
         if let Err(error) = writer.write_all(&frame).await {
             return error.into();
         }
-        // What was queued meanwhile goes with the same flush.
+        // Write the frames that were queued meanwhile before flushing.
         while let Ok(frame) = frames.try_recv() {
             if let Err(error) = writer.write_all(&frame).await {
                 return error.into();
@@ -484,17 +497,19 @@ fn deliver(frame: Bytes, shared: &Shared) -> Result<(), ClientError> {
             _ => None,
         }
     };
-    // The caller may have stopped waiting; the answer was in its turn nevertheless.
+    // The caller may have stopped waiting. That is no error: the response still arrived in order.
     let _ = call.ok_or(ClientError::Correlation)?.answer.send(Ok(frame));
     Ok(())
 }
 
-/// The simulated clock knows time-outs by their length only.
+/// Returns the time remaining until `deadline`. The simulated clock supports only timeouts that are given as a
+/// duration.
 fn left_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// Runs `call` until it succeeds, fails for good, or `deadline` passes, pausing longer after each failure.
+/// Runs `call` until it succeeds, fails with a non-retriable error, or `deadline` passes, with exponential
+/// backoff between attempts.
 pub(super) async fn retry<T, F>(
     deadline: Instant,
     backoff: Duration,
@@ -518,7 +533,7 @@ where
     }
 }
 
-/// Apart from [`retry`], which is compiled again for each of its callers.
+/// Logs a retry. It is a separate function because the generic [`retry`] is compiled once for each caller.
 fn log_retry(error: &ClientError, pause: Duration) {
-    tracing::debug!(%error, ?pause, "trying again");
+    tracing::debug!(%error, ?pause, "retrying");
 }

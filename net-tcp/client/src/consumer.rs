@@ -1,7 +1,7 @@
-//! The consumer: reads the partitions it was given, or those its group gives it.
+//! The consumer, which reads manually assigned partitions or the partitions that its group assigns to it.
 //!
-//! Everything happens in [`Consumer::poll`], except the heartbeats of a group's member. Offsets are those of the next
-//! record to read, as everywhere in Kafka.
+//! All work except a group member's heartbeats happens in [`Consumer::poll`]. As everywhere in Kafka, a
+//! position is the offset of the next record to read.
 
 use super::cluster::Brokers;
 use super::membership::{Membership, MembershipOptions};
@@ -20,24 +20,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How a consumer reads.
+/// The fetch, offset reset and commit options of a [`Consumer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
-    /// Longest wait of a broker that has nothing yet (`fetch.max.wait.ms`).
+    /// How long a broker may delay a fetch response while it has too little data (`fetch.max.wait.ms`).
     pub fetch_wait_max: Duration,
-    /// What is worth an answer before that (`fetch.min.bytes`).
+    /// The amount of data at which a broker responds without waiting any longer (`fetch.min.bytes`).
     pub fetch_bytes_min: i32,
-    /// Most bytes of one answer (`fetch.max.bytes`).
+    /// The maximum size of a fetch response (`fetch.max.bytes`).
     pub fetch_bytes_max: i32,
-    /// Most bytes of one partition (`max.partition.fetch.bytes`).
+    /// The maximum number of bytes per partition in a fetch response (`max.partition.fetch.bytes`).
     pub partition_bytes_max: i32,
-    /// Where to begin in a partition without a committed offset, or with one that is gone (`auto.offset.reset`).
+    /// Where to start in a partition whose committed offset is missing or out of range (`auto.offset.reset`).
     pub reset: Reset,
-    /// How often a group's consumer commits by itself (`auto.commit.interval.ms`); `None` leaves it to
-    /// [`Consumer::commit`].
+    /// The interval at which a group's consumer commits automatically (`auto.commit.interval.ms`). With `None`,
+    /// the application calls [`Consumer::commit`].
     pub auto_commit: Option<Duration>,
-    /// Whether to read on behind records that the broker's disk has damaged: [`Consumer::take_lost`] names them. Otherwise
-    /// they are an error.
+    /// Whether to skip records that are damaged on the broker's disk; [`Consumer::take_lost`] reports them.
+    /// Otherwise they cause an error.
     pub skips_lost: bool,
 }
 
@@ -55,31 +55,32 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// Where to begin without a position.
+/// The policy for choosing a start offset in a partition for which the consumer has no valid position
+/// (`auto.offset.reset`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reset {
-    /// At the first record there is.
+    /// Start at the oldest available record.
     Earliest,
-    /// Behind the last record there is.
+    /// Start after the newest record.
     Latest,
-    /// Nowhere: it is an error.
+    /// Do not choose an offset, and return an error instead.
     Refuse,
 }
 
-/// A record that was read.
+/// A record returned by [`Consumer::poll`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
-    /// Where it was.
+    /// The topic and partition from which the record was read.
     pub lane: Lane,
-    /// At which offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// When it happened, by the topic's timestamp type.
+    /// The record's create time or log append time, depending on the topic's timestamp type.
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The record's key.
     pub key: Option<bytes::Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The record's value; `None` is a tombstone.
     pub value: Option<bytes::Bytes>,
-    /// Its headers.
+    /// The record's headers.
     pub headers: Vec<Header>,
 }
 
@@ -90,25 +91,27 @@ pub struct Consumer<D: Dial> {
     dial: PhantomData<Cluster<D>>,
 }
 
-/// A consumer without the type of its [`Dial`], so that it is compiled once.
+/// The implementation of [`Consumer`], without the [`Dial`] type parameter so that it is compiled only once.
 #[derive(Debug)]
 struct Reader {
     cluster: Brokers,
     options: ConsumerOptions,
-    /// The partitions read, with the position once it is known.
+    /// The assigned partitions, each with its position once that is known.
     positions: BTreeMap<Lane, Option<Position>>,
-    /// Those of them that are not fetched.
+    /// The assigned partitions that the application has paused, and that are therefore not fetched.
     paused: BTreeSet<Lane>,
-    /// Those whose position was outside of the log. The group's committed offset is no better.
+    /// The partitions whose position was out of range. Their reset ignores the group's committed offset, which
+    /// would be no better.
     out_of_range: BTreeSet<Lane>,
-    /// Where those go on.
+    /// The reset policy for partitions whose position was out of range.
     out_of_range_reset: Reset,
     group: Option<Group>,
-    /// When it last asked who leads a partition that nobody led.
+    /// The time of the last metadata request for a leaderless partition.
     looked_at: Option<Instant>,
-    /// What was skipped.
+    /// The damaged ranges that were skipped since the last call to [`Consumer::take_lost`].
     lost: Vec<LostRecords>,
-    /// The partitions whose last answer was KAFKA_STORAGE_ERROR, and since when.
+    /// The partitions whose latest fetch returned `KAFKA_STORAGE_ERROR`, each with the time at which these
+    /// errors started.
     unreadable: BTreeMap<Lane, Instant>,
     isolation: Isolation,
 }
@@ -120,7 +123,8 @@ struct Group {
 }
 
 impl<D: Dial> Consumer<D> {
-    /// A consumer without a group, of these partitions, each from an offset or from where [`Reset`] says.
+    /// Creates a consumer without a group for the given partitions. Each starts at its given offset, or else
+    /// according to [`Reset`].
     pub fn assign(
         cluster: Cluster<D>,
         options: ConsumerOptions,
@@ -132,7 +136,7 @@ impl<D: Dial> Consumer<D> {
         Self { reader, dial: PhantomData }
     }
 
-    /// A member of a group, which shares the topics' partitions out among its members.
+    /// Creates a consumer that joins a group, which divides the partitions of `topics` among its members.
     pub fn subscribe(
         cluster: Cluster<D>,
         options: ConsumerOptions,
@@ -145,52 +149,58 @@ impl<D: Dial> Consumer<D> {
         Self { reader, dial: PhantomData }
     }
 
-    /// Skips the records of aborted transactions, and waits for those of open ones (`isolation.level=read_committed`).
+    /// Makes the consumer skip the records of aborted transactions, and wait for open transactions to end
+    /// (`isolation.level=read_committed`).
     #[must_use]
     pub fn read_committed(mut self) -> Self {
         self.reader.isolation = Isolation::ReadCommitted;
         self
     }
 
-    /// Where to go on when a position is outside of the log, if that differs from where a new group begins.
+    /// Sets a separate reset policy for positions that are out of range. By default, [`ConsumerOptions::reset`]
+    /// applies to them too.
     #[must_use]
     pub fn when_out_of_range(mut self, reset: Reset) -> Self {
         self.reader.out_of_range_reset = reset;
         self
     }
 
-    /// What [`Consumer::commit`] would commit, for a transaction to commit it instead; `None` without a group.
+    /// Returns the offsets that [`Consumer::commit`] would commit, so that a transaction can commit them
+    /// instead. Returns `None` without a group.
     ///
-    /// Set `auto_commit` to `None`, and end the transaction before the next poll: that may hand the partitions to another member.
+    /// Set `auto_commit` to `None`, and end the transaction before the next poll, which may hand the partitions
+    /// to another member.
     pub fn group_offsets(&self) -> Option<GroupOffsets> {
         self.reader.group.as_ref().map(|group| group.membership.offsets(self.reader.read()))
     }
 
-    /// Goes back to the committed offsets, or to where [`Reset`] says: the transaction that had the records was not committed.
+    /// Discards all positions, so that the next poll resumes at the committed offsets, or else according to
+    /// [`Reset`]. Call it if the transaction that processed the polled records was not committed.
     pub fn rewind(&mut self) {
         self.reader.positions.values_mut().for_each(|position| *position = None);
         self.reader.out_of_range.clear();
     }
 
-    /// The partitions read now, with the next offset of each once it is known.
+    /// Iterates over the assigned partitions, each with its next offset once that is known.
     pub fn positions(&self) -> impl Iterator<Item = (&Lane, Option<Offset>)> {
         self.reader.positions.iter().map(|(lane, position)| (lane, position.map(|position| position.offset)))
     }
 
-    /// The lost records that were skipped since this was last asked.
+    /// Returns the damaged ranges that the consumer has skipped since the last call.
     pub fn take_lost(&mut self) -> Vec<LostRecords> {
         std::mem::take(&mut self.reader.lost)
     }
 
-    /// The partition whose broker has failed longest to read it from its disk or its object store, and for how long.
-    /// [`Consumer::poll`] goes on asking for it.
+    /// Returns the assigned partition that its broker has been unable to read from disk or object store for the
+    /// longest time, and that duration. [`Consumer::poll`] continues to fetch the partition.
     pub fn unreadable(&self) -> Option<(&Lane, Duration)> {
         let assigned =
             self.reader.unreadable.iter().filter(|(lane, _)| self.reader.positions.contains_key(lane));
         assigned.min_by_key(|(_, since)| **since).map(|(lane, since)| (lane, since.elapsed()))
     }
 
-    /// Reads on from `offset`. False if the partition is not one of this consumer's.
+    /// Sets the position of a partition to `offset`. Returns `false` if the partition is not assigned to this
+    /// consumer.
     pub fn seek(&mut self, lane: &Lane, offset: Offset) -> bool {
         let position = Position { offset, leader_epoch: LeaderEpoch::NONE };
         match self.reader.positions.get_mut(lane) {
@@ -202,30 +212,34 @@ impl<D: Dial> Consumer<D> {
         }
     }
 
-    /// Fetches nothing from a partition until [`Consumer::resume`] or the group's next rebalance. Its position stays.
+    /// Stops fetching a partition until [`Consumer::resume`] or the group's next rebalance. The position is
+    /// retained.
     pub fn pause(&mut self, lane: &Lane) {
         self.reader.paused.insert(lane.clone());
     }
 
-    /// Undoes [`Consumer::pause`].
+    /// Resumes fetching a partition that [`Consumer::pause`] has paused.
     pub fn resume(&mut self, lane: &Lane) {
         self.reader.paused.remove(lane);
     }
 
-    /// The next records, perhaps none. Errors that may pass are waited out here; the caller polls again.
+    /// Fetches the next records. The result may be empty; after a retriable error, it backs off and returns no
+    /// records, and the caller polls again.
     ///
-    /// In a group: joins first, and again when the group rebalances. Not cancel-safe: positions may have advanced past
-    /// records that a dropped call would have returned.
+    /// A group's consumer joins on the first poll, and rejoins after each rebalance. Not cancel-safe: positions
+    /// may have advanced past records that a dropped call would have returned.
     pub async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         self.reader.poll().await
     }
 
-    /// Commits the positions of a group's consumer: what was returned by [`Consumer::poll`] counts as read.
+    /// Commits the positions of a group's consumer. All records that [`Consumer::poll`] has returned count as
+    /// consumed.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.reader.commit().await
     }
 
-    /// Commits, if the consumer does so by itself, and leaves the group, so that others need not wait for it.
+    /// Commits if automatic commits are enabled, and leaves the group, so that the other members need not wait
+    /// for a session timeout.
     pub async fn close(self) -> Result<(), ClientError> {
         self.reader.close().await
     }
@@ -257,7 +271,7 @@ impl Reader {
         Box::pin(async move {
             match self.try_poll().await {
                 Err(error) if error.is_retriable() => {
-                    tracing::debug!(%error, "poll");
+                    tracing::debug!(%error, "poll failed");
                     for lane in self.positions.keys() {
                         self.cluster.forget(&lane.topic);
                     }
@@ -278,7 +292,7 @@ impl Reader {
         })
     }
 
-    /// The positions behind all that counts as read.
+    /// Returns the position after the last consumed record, for each partition whose position is known.
     fn read(&self) -> BTreeMap<Lane, Position> {
         self.positions.iter().filter_map(|(lane, at)| Some((lane.clone(), (*at)?))).collect()
     }
@@ -308,10 +322,10 @@ impl Reader {
         let is_due = self.options.auto_commit.is_some_and(|every| group.committed_at.elapsed() >= every);
         let must_join = group.membership.must_join();
         if self.options.auto_commit.is_some() && (is_due || must_join) {
-            // Before a rebalance as well: another member may read on from here. A refusal shows that it is too late,
-            // and the join will tell.
+            // Also commit before a rebalance, because another member may resume from these offsets. A rejected
+            // commit means that it is too late, and the join reports any lasting error.
             if let Err(error) = self.commit().await {
-                tracing::debug!(%error, "commit");
+                tracing::debug!(%error, "automatic commit failed");
             }
         }
         let Some(group) = &mut self.group else { return Ok(()) };
@@ -325,7 +339,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Finds where to begin in partitions without a position: at the committed offset, else where [`Reset`] says.
+    /// Initialises the partitions that have no position, from the committed offset or else according to
+    /// [`Reset`].
     async fn find_positions(&mut self) -> Result<(), ClientError> {
         let unknown = |positions: &BTreeMap<Lane, Option<Position>>| -> Vec<Lane> {
             positions.iter().filter(|(_, at)| at.is_none()).map(|(lane, _)| lane.clone()).collect()
@@ -364,7 +379,7 @@ impl Reader {
             self.positions.insert(lane, Some(position));
         }
         match found.failed {
-            // The others can be read meanwhile.
+            // The partitions that have a position can be fetched meanwhile.
             Some(error) if error.is_retriable() && self.positions.values().any(Option::is_some) => {
                 tracing::debug!(%error, "some partitions have no position yet");
                 Ok(())
@@ -374,7 +389,7 @@ impl Reader {
         }
     }
 
-    /// One fetch from each leader, all at once.
+    /// Sends one fetch request to each leader concurrently, and collects the records.
     async fn fetch(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         let mut begun = Vec::new();
         for (leader, request) in self.fetch_requests().await? {
@@ -387,7 +402,7 @@ impl Reader {
                 Ok(answer) => self.take_answer(answer, &mut records),
                 Err(error) => Err(error),
             };
-            // What the others brought is taken all the same.
+            // Return the records from the other leaders even if this fetch failed.
             failed = read.err().or(failed);
         }
         match failed {
@@ -425,14 +440,15 @@ impl Reader {
         Ok(requests)
     }
 
-    /// Asks now and then who leads, while other partitions are read.
+    /// Refreshes the metadata of a topic with a leaderless partition, at most once per maximum retry backoff,
+    /// while other partitions are still fetched.
     async fn look_for_leader(&mut self, topic: &str) {
         if self.looked_at.is_some_and(|at| at.elapsed() < self.cluster.options().retry_backoff_max) {
             return;
         }
         self.looked_at = Some(Instant::now());
         if let Err(error) = self.cluster.ask_for_topic(topic).await {
-            tracing::debug!(topic, %error, "looking for a leader");
+            tracing::debug!(topic, %error, "leader lookup failed");
         }
     }
 
@@ -446,7 +462,7 @@ impl Reader {
         }
         let mut failed = None;
         for topic in answer.responses {
-            // From version 13 on topics have ids instead of names (KIP-516).
+            // From version 13 on, responses identify topics by id instead of name (KIP-516).
             let named = (!topic.topic.is_empty()).then_some(topic.topic);
             let Some(name) = named.or_else(|| self.cluster.topic_name(topic.topic_id)) else { continue };
             let name: Arc<str> = name.into();
@@ -474,7 +490,8 @@ impl Reader {
         match data.error_code {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange => {
-                // The log begins later now, or was truncated: start over where `Reset` says.
+                // The log start has advanced or the log was truncated, so the position must be reset according
+                // to `Reset`.
                 *at = None;
                 self.out_of_range.insert(lane);
                 return match self.out_of_range_reset {
@@ -498,7 +515,8 @@ impl Reader {
             }
         }
         if data.diverging_epoch.end_offset >= 0 {
-            // What was read beyond this offset is not in the log any more (KIP-595, KIP-320).
+            // The log was truncated, and no longer contains the records consumed beyond this offset (KIP-595,
+            // KIP-320).
             let offset = Offset(data.diverging_epoch.end_offset).min(position.offset);
             *at = Some(Position { offset, leader_epoch: LeaderEpoch::NONE });
             return Ok(());
@@ -533,7 +551,7 @@ fn fetch_request(options: &ConsumerOptions, isolation: Isolation) -> FetchReques
     }
 }
 
-/// Adds a partition, behind others of its topic if there are any.
+/// Adds a partition to a fetch request, reusing the last topic entry if it is for the same topic.
 fn add(
     request: &mut FetchRequest,
     topic: &Topic,
@@ -546,7 +564,7 @@ fn add(
         let (name, topic_id) = (topic.name.clone(), topic.id);
         request.topics.push(FetchTopic { topic: name, topic_id, partitions: Vec::new() });
     }
-    let partitions = &mut request.topics.last_mut().expect("just put there").partitions;
+    let partitions = &mut request.topics.last_mut().expect("the topic entry exists").partitions;
     partitions.push(FetchPartition {
         partition: partition.0,
         current_leader_epoch: leader_epoch.0,

@@ -1,4 +1,4 @@
-//! Why a call of the client failed.
+//! The client's error types.
 
 use super::BrokerAddress;
 use highwater_core::client::producer::Lane;
@@ -7,52 +7,53 @@ use highwater_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode};
 use std::fmt;
 use std::io;
 
-/// Why a call failed, and by [`ClientError::is_retriable`] whether another attempt may help.
+/// The reason why a client call failed. [`ClientError::is_retriable`] reports whether another attempt may
+/// succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientError {
     /// The broker cannot be reached, or the connection broke.
     Io(io::ErrorKind),
-    /// No answer within the request time-out. Whether the request took effect is unknown.
+    /// No response arrived within the timeout. The request may or may not have taken effect.
     TimedOut,
     /// The connection is closed.
     Closed,
-    /// The broker does not offer the API in a version that the client speaks.
+    /// The broker does not offer this API in any version that the client supports.
     UnsupportedApi(ApiKey),
-    /// An answer that does not parse.
+    /// The response cannot be decoded.
     Decode(DecodeError),
-    /// A request that no frame can hold.
+    /// The request cannot be encoded into a frame.
     Encode(EncodeError),
-    /// An answer to something that was not asked.
+    /// The response does not match the oldest in-flight request.
     Correlation,
-    /// A frame longer than any answer may be.
+    /// The response frame declares this length, which is negative or exceeds the size limit.
     FrameLength(i32),
-    /// The broker refused, with its code and message.
+    /// The broker rejected the request with this error code and optional message.
     Kafka(ErrorCode, Option<String>),
-    /// Records are damaged on the broker's disk, and no other replica has them.
+    /// Records are damaged on the broker's disk, and no other replica has a copy.
     Lost(LostRecords),
-    /// An address that is not `host:port`.
+    /// This address is not of the form `host:port`.
     Address(String),
-    /// A broker answers, but tells clients to connect to addresses that they cannot reach.
+    /// A broker responds, but advertises addresses that the client cannot reach.
     WrongAddress {
-        /// One that it told (`advertised.listeners`).
+        /// One of the unreachable advertised addresses (`advertised.listeners`).
         told: BrokerAddress,
-        /// Where it answered.
+        /// The address at which the broker did respond.
         by: BrokerAddress,
-        /// What came of connecting to the first.
+        /// The error from connecting to the advertised address.
         why: Box<ClientError>,
     },
-    /// TLS or the login has failed, for this reason.
+    /// The TLS handshake or SASL authentication failed, for the given reason.
     Security(String),
 }
 
-/// Offsets of a partition whose records cannot be read any more.
+/// A range of a partition's offsets whose records can no longer be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostRecords {
-    /// The partition.
+    /// The partition that contained the lost records.
     pub lane: Lane,
-    /// The first of them.
+    /// The first lost offset.
     pub first: Offset,
-    /// The next offset that can be read.
+    /// The first readable offset after the lost range.
     pub next: Offset,
 }
 
@@ -68,7 +69,7 @@ impl fmt::Display for LostRecords {
 }
 
 impl ClientError {
-    /// A broker's refusal without a message.
+    /// Creates an error from a broker's error code, without a message.
     pub fn kafka(code: ErrorCode) -> Self {
         Self::Kafka(code, None)
     }
@@ -79,12 +80,12 @@ impl ClientError {
             Self::Io(_) | Self::TimedOut | Self::Closed | Self::Correlation | Self::FrameLength(_) => true,
             Self::Kafka(code, _) => code.is_retriable(),
             Self::UnsupportedApi(_) | Self::Decode(_) | Self::Encode(_) | Self::Address(_) => false,
-            // Somebody has to set it right first.
+            // These errors persist until an operator fixes the cause.
             Self::Lost(_) | Self::Security(_) | Self::WrongAddress { .. } => false,
         }
     }
 
-    /// Whether the request may have taken effect although no answer came.
+    /// Whether the request may have taken effect even though no response arrived.
     pub const fn is_indeterminate(&self) -> bool {
         matches!(self, Self::Io(_) | Self::TimedOut | Self::Closed | Self::Correlation | Self::FrameLength(_))
     }
@@ -117,7 +118,7 @@ impl std::error::Error for ClientError {}
 
 impl From<io::Error> for ClientError {
     fn from(error: io::Error) -> Self {
-        // A stream with TLS says more than a kind.
+        // A TLS stream wraps a `ClientError`, which is more specific than the I/O error kind.
         error.downcast().unwrap_or_else(|error| Self::Io(error.kind()))
     }
 }

@@ -1,15 +1,16 @@
-//! From a broker's bytes to its answers.
+//! Splits the byte stream from a broker into length-prefixed response frames.
 
 use crate::ClientError;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 const PREFIX: usize = 4;
-/// The first byte of the record with which TLS ends a connection.
+/// The first byte of a TLS alert record, which a TLS listener sends in response to a plaintext request.
 const TLS_ALERT: u8 = 0x15;
-/// The least room for a read, so that short answers come several at a time.
+/// The minimum buffer space reserved for a read, so that one read can return several short responses.
 const READ_BYTES_MIN: usize = 4 << 10;
-/// A length is only a promise. Beyond this, the buffer grows with the bytes that have arrived.
+/// The most memory reserved on the basis of a frame's declared length alone. Beyond this, the buffer grows in
+/// proportion to the bytes received.
 const TRUSTED_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) struct Frames<R> {
@@ -23,7 +24,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         Self { reader, buf: BytesMut::new(), frame_bytes_max }
     }
 
-    /// The next answer, without its length.
+    /// Reads the next response frame, and returns it without its length prefix.
     pub(crate) async fn next(&mut self) -> Result<Bytes, ClientError> {
         self.fill(PREFIX).await?;
         if let [TLS_ALERT, 3, 0..=4, 0, ..] = self.buf[..] {
@@ -62,7 +63,7 @@ mod tests {
         for cut in 0..sent.len() {
             let mut frames = Frames::new(AsyncReadExt::chain(&sent[..cut], &sent[cut..]), 5);
             for expected in ["one", "", "three"] {
-                assert_eq!(frames.next().await.expect("it is there"), expected);
+                assert_eq!(frames.next().await.expect("the frame is complete"), expected);
             }
             assert!(matches!(frames.next().await, Err(ClientError::Closed)));
         }

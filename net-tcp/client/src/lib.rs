@@ -1,15 +1,16 @@
 //! Highwater's Kafka client. The command line and the simulator use it, too.
 //!
-//! It speaks to any Kafka-compatible broker. What it decides (partitioning, batching, assignment) is in
-//! `core::client`; here are the connections and the waiting.
+//! It works with any Kafka-compatible broker. The decision logic (partitioning, batching, assignment) is in
+//! `core::client`; this crate adds the connections, tasks and timers.
 //!
-//! - [`Connection`]: one broker, pipelined requests by type;
-//! - [`Cluster`]: bootstrap, metadata, connections by broker, retries;
-//! - [`Producer`], [`TransactionalProducer`], [`Consumer`] and [`ShareConsumer`] on top of it.
+//! - [`Connection`]: typed, pipelined requests to one broker;
+//! - [`Cluster`]: bootstrap, metadata, a connection for each broker, and retries;
+//! - [`Producer`], [`TransactionalProducer`], [`Consumer`] and [`ShareConsumer`], built on [`Cluster`].
 //!
-//! The crate `highwater-security` has a [`Dial`] with TLS, made from Kafka's `client.properties`.
+//! The crate `highwater-security` provides a [`Dial`] with TLS, configured from Kafka's `client.properties`.
 //!
-//! Programs that compile with one release compile with the next: `docs/stability.md` has the promise and its limits.
+//! Programs that compile with one release also compile with the next. `docs/stability.md` describes this
+//! guarantee and its limits.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -42,7 +43,7 @@ pub use stream::{FilePart, Stream};
 pub use transaction::{GroupOffsets, Transaction, TransactionOptions, TransactionalProducer};
 pub use waits::{Awaited, Wait};
 
-// Every type in the signatures above, so that a program needs no other crate of ours.
+// Re-export every type that appears in the public signatures, so that programs need no other Highwater crate.
 pub use bytes::Bytes;
 pub use highwater_core::batch::{Codec, Compression, Header};
 pub use highwater_core::client::consumer::Position;
@@ -62,27 +63,28 @@ use std::io;
 use std::pin::Pin;
 use tokio::net::TcpStream;
 
-/// The compiler builds the future of an `async fn` again in each crate that awaits it. A boxed one is built only here.
+/// A boxed future that yields `T` or a client error. The compiler regenerates the future of an `async fn` in
+/// each crate that awaits it, whereas a boxed future is compiled only in this crate.
 type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + Send + 'a>>;
 
-/// How a client reaches a broker.
+/// Opens a client's connections to brokers, for example over TCP or TLS.
 pub trait Dial: Send + Sync + 'static {
-    /// What a connection lives on.
+    /// The byte stream type of the connections that this dialer opens.
     type Stream: Stream;
 
-    /// Connects to an address as a broker advertises it.
+    /// Connects to the host and port that a broker advertises.
     fn dial(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
-    /// How each new connection logs in, if it does.
+    /// Returns the SASL credentials for each new connection, or `None` if connections do not use SASL.
     fn login(&self) -> Option<&Login> {
         None
     }
 }
 
-/// Connects by TCP.
+/// A [`Dial`] that connects over plain TCP.
 #[derive(Clone, Copy, Debug)]
 pub struct TcpDial {
-    /// Sends small requests at once (TCP_NODELAY), as Kafka's clients do.
+    /// Whether to set `TCP_NODELAY`, which sends small requests immediately, as Kafka's clients do.
     pub nodelay: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The client's side of SASL.
+//! The client side of SASL authentication.
 
 use crate::{ClientError, Connection};
 use highwater_core::security::Secret;
@@ -11,28 +11,28 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Random digits and letters with more than 128 bits, for nonces, salts and passwords.
+/// Returns a random alphanumeric string with more than 128 bits of entropy, for nonces, salts and passwords.
 pub fn random_text() -> String {
     let random = ring::rand::generate::<[u8; SALT_BYTES]>(&SystemRandom::new());
-    letters(&random.expect("the operating system has random numbers").expose())
+    letters(&random.expect("the operating system provides random numbers").expose())
 }
 
-/// Where a client gets its tokens for OAUTHBEARER.
+/// Provides a client's tokens for SASL OAUTHBEARER.
 pub trait TokenSource: std::fmt::Debug + Send + Sync {
-    /// A token that is valid now, or why there is none.
+    /// Returns a currently valid token, or an error message.
     fn token(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 }
 
-/// How a client logs in.
+/// The SASL mechanism and credentials with which a client authenticates.
 #[derive(Clone, Debug)]
 pub enum Login {
-    /// By PLAIN, with a user and a password.
+    /// SASL PLAIN, with a user name and a password.
     Plain(String, Secret),
-    /// By SCRAM, with a user and a password.
+    /// SASL SCRAM, with a user name and a password.
     Scram(Hash, String, Secret),
-    /// By SCRAM, with the id of a delegation token and its HMAC in base64.
+    /// SASL SCRAM, with the id of a delegation token and its HMAC in base64.
     DelegationToken(Hash, String, Secret),
-    /// By OAUTHBEARER.
+    /// SASL OAUTHBEARER, with tokens from the given source.
     Bearer(Arc<dyn TokenSource>),
 }
 
@@ -45,7 +45,8 @@ impl Login {
         }
     }
 
-    /// Logs in. Returns how long the session lasts, if it ends (KIP-368).
+    /// Authenticates `connection`. Returns the session lifetime, or `None` if the session does not expire
+    /// (KIP-368).
     pub(crate) async fn run(&self, connection: &Connection) -> Result<Option<Duration>, ClientError> {
         self.shake_hands(connection).await?;
         let last = match self {

@@ -1,8 +1,9 @@
-//! A member of a group of the classic protocol: join, sync, heartbeat, commit, leave.
+//! Membership in a consumer group of the classic protocol: join, sync, heartbeat, commit and leave.
 //!
-//! Eager: all partitions are given up before each join. The member that the coordinator makes leader assigns with
-//! [`assign_ranges`]. A task per generation sends the heartbeats and notes when the generation ends; whoever owns the
-//! membership looks with [`Membership::must_join`] and joins again.
+//! Rebalancing is eager: the member revokes all its partitions before each join. The member that the
+//! coordinator selects as leader computes the assignment with [`assign_ranges`]. One task per generation sends
+//! heartbeats and records when the generation ends. The owner of the membership polls
+//! [`GroupMembership::should_join`] and then rejoins.
 
 use super::cluster::Brokers;
 use super::{ClientError, Connection, GroupOffsets};
@@ -28,28 +29,28 @@ use tokio::time::{sleep, timeout};
 
 const PROTOCOL_TYPE: &str = "consumer";
 const PROTOCOL: &str = "range";
-/// How long a member that closes goes on asking.
+/// How long a closing member retries its final commit and its LeaveGroup request.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
-/// The version of subscriptions and assignments that every client reads.
+/// The encoding version for subscriptions and assignments; all Kafka clients can read it.
 const CONSUMER_PROTOCOL_VERSION: i16 = 0;
 
-/// How a member takes part.
+/// The identity and timeouts with which a consumer joins its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipOptions {
-    /// The group (`group.id`).
+    /// The id of the consumer group (`group.id`).
     pub group_id: String,
-    /// A name that outlives restarts (`group.instance.id`, KIP-345).
+    /// The id of a static member, which is stable across restarts (`group.instance.id`, KIP-345).
     pub instance_id: Option<String>,
-    /// Silence after which the coordinator takes the member for dead (`session.timeout.ms`).
+    /// The time without a heartbeat after which the coordinator removes the member (`session.timeout.ms`).
     pub session_max: Duration,
-    /// How long a rebalance waits for this member (`max.poll.interval.ms`).
+    /// How long a rebalance waits for this member to rejoin (`max.poll.interval.ms`).
     pub rebalance_max: Duration,
-    /// Between two heartbeats (`heartbeat.interval.ms`).
+    /// The interval between heartbeats (`heartbeat.interval.ms`).
     pub heartbeat_interval: Duration,
 }
 
 impl MembershipOptions {
-    /// Kafka's defaults for a group.
+    /// Creates options for `group_id` with Kafka's default timeouts.
     pub fn of_group(group_id: impl Into<String>) -> Self {
         Self {
             group_id: group_id.into(),
@@ -66,7 +67,8 @@ pub(super) struct Membership {
     cluster: Brokers,
     options: MembershipOptions,
     topics: Vec<String>,
-    /// A connection of its own: a join may take as long as the slowest member, and answers come in order.
+    /// A dedicated connection to the coordinator. A join blocks until the slowest member has joined, and would
+    /// delay all later responses on a shared connection.
     coordinator: Option<Connection>,
     member_id: String,
     generation: Option<Generation>,
@@ -75,9 +77,9 @@ pub(super) struct Membership {
 #[derive(Debug)]
 struct Generation {
     id: i32,
-    /// Set when the coordinator no longer knows the generation, or cannot be asked.
+    /// Set when a heartbeat reports a rebalance, is rejected, or cannot reach the coordinator.
     is_over: Arc<AtomicBool>,
-    /// Dropped with the generation, which ends the heartbeats.
+    /// Dropping this sender, together with the generation, stops the heartbeat task.
     _heartbeats: oneshot::Sender<()>,
 }
 
@@ -86,12 +88,14 @@ impl Membership {
         Self { cluster, options, topics, coordinator: None, member_id: String::new(), generation: None }
     }
 
-    /// Whether there is no generation to read in.
+    /// Whether the member must join the group before it fetches, because it has no generation or its generation
+    /// has ended.
     pub(super) fn must_join(&self) -> bool {
         self.generation.as_ref().is_none_or(|generation| generation.is_over.load(Relaxed))
     }
 
-    /// These positions in the name of this member. Without a generation they get one that no group has, and are refused.
+    /// Combines `positions` with this member's identity, for a transactional offset commit. Without a
+    /// generation it uses generation 0, which the coordinator rejects.
     pub(super) fn offsets(&self, positions: BTreeMap<Lane, Position>) -> GroupOffsets {
         GroupOffsets {
             group_id: self.options.group_id.clone(),
@@ -102,7 +106,8 @@ impl Membership {
         }
     }
 
-    /// Joins until a generation stands, and tells which partitions are this member's.
+    /// Joins the group, retrying until a generation is established, and returns the partitions assigned to this
+    /// member.
     pub(super) async fn join(&mut self) -> Result<Vec<Lane>, ClientError> {
         self.generation = None;
         loop {
@@ -112,7 +117,8 @@ impl Membership {
                     self.begin_generation(coordinator, generation_id);
                     return Ok(lanes(&assignment));
                 }
-                // The coordinator gave an id to join with (KIP-394); or another member joined meanwhile.
+                // The coordinator issued a member id to rejoin with (KIP-394), or another member joined
+                // meanwhile.
                 Err(ClientError::Kafka(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress, _)) => {}
                 Err(ClientError::Kafka(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration, _)) => {
                     self.member_id.clear();
@@ -169,7 +175,7 @@ impl Membership {
         Ok((joined.generation_id, assignment))
     }
 
-    /// The leader's work: what every member reads.
+    /// Computes the partition assignment of every member. Only the group leader calls this.
     async fn assign(
         &self,
         joined: &JoinGroupResponse,
@@ -225,7 +231,8 @@ impl Membership {
         self.generation = Some(Generation { id, is_over, _heartbeats: ends });
     }
 
-    /// The group's committed offsets of these partitions, as far as there are any.
+    /// Fetches the group's committed offsets for `partitions`. Partitions without a committed offset are
+    /// omitted.
     pub(super) async fn committed(&mut self, lanes: &[Lane]) -> Result<Vec<(Lane, Position)>, ClientError> {
         let mut by_topic: SortedMap<&str, Vec<i32>> = SortedMap::new();
         for lane in lanes {
@@ -251,7 +258,7 @@ impl Membership {
         let request =
             OffsetFetchRequest { group_id, topics: Some(older), groups: vec![group], require_stable: true };
         let answer = self.coordinator().await?.send(&request).await?;
-        // Before version 8 there is one error for all, since then one per group.
+        // Before version 8 the response has one top-level error code; later versions have one per group.
         let codes = answer.groups.iter().map(|group| group.error_code);
         codes.chain([answer.error_code]).try_for_each(|code| self.heed(code))?;
         let mut found = Vec::new();
@@ -276,7 +283,7 @@ impl Membership {
         }
         for group in &answer.groups {
             for topic in &group.topics {
-                // From version 10 on topics have ids instead of names.
+                // From version 10 on, responses identify topics by id instead of name.
                 let name = match topic.name.is_empty() {
                     true => self.cluster.topic_name(topic.topic_id).unwrap_or_default(),
                     false => topic.name.clone(),
@@ -295,7 +302,7 @@ impl Membership {
         Ok(found)
     }
 
-    /// Commits positions in the present generation.
+    /// Commits `positions` in the current generation. Does nothing if the member has no generation.
     pub(super) async fn commit(&mut self, positions: &BTreeMap<Lane, Position>) -> Result<(), ClientError> {
         let Some(generation) = &self.generation else { return Ok(()) };
         if positions.is_empty() {
@@ -309,7 +316,7 @@ impl Membership {
                 let name = lane.topic.to_string();
                 topics.push(OffsetCommitRequestTopic { name, topic_id, partitions: Vec::new() });
             }
-            let partitions = &mut topics.last_mut().expect("just put there").partitions;
+            let partitions = &mut topics.last_mut().expect("the topic entry exists").partitions;
             partitions.push(OffsetCommitRequestPartition {
                 partition_index: lane.partition.0,
                 committed_offset: position.offset.0,
@@ -330,7 +337,8 @@ impl Membership {
         codes.try_for_each(|code| self.heed(code))
     }
 
-    /// Commits these positions, and leaves the group. Both try again while the coordinator changes, for a while.
+    /// Commits `positions` and leaves the group. Both steps are retried after retriable errors, such as a
+    /// coordinator change, for at most `CLOSE_TIMEOUT` in total.
     pub(super) async fn close(mut self, positions: &BTreeMap<Lane, Position>) -> Result<(), ClientError> {
         let closes = async {
             let committed = loop {
@@ -354,7 +362,7 @@ impl Membership {
         sleep(self.cluster.options().retry_backoff).await;
     }
 
-    /// Leaves the group. A static member stays in it: it is expected back.
+    /// Leaves the group. A static member sends no LeaveGroup request, because it is expected to return.
     async fn leave(&mut self) -> Result<(), ClientError> {
         self.generation = None;
         if self.member_id.is_empty() || self.options.instance_id.is_some() {
@@ -372,13 +380,14 @@ impl Membership {
         let answer = self.coordinator().await?.send(&request).await?;
         refused(answer.error_code)?;
         match answer.members.first().map(|member| member.error_code) {
-            // The coordinator gave it up before.
+            // The coordinator has already removed the member.
             Some(ErrorCode::UnknownMemberId) | None => Ok(()),
             Some(code) => refused(code),
         }
     }
 
-    /// Turns a code into an error, and forgets what it shows to be over.
+    /// Converts an error code into a result, and discards the coordinator connection or the generation if the
+    /// code shows that it is no longer valid.
     fn heed(&mut self, code: ErrorCode) -> Result<(), ClientError> {
         match code {
             ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => self.coordinator = None,
@@ -397,7 +406,7 @@ impl Membership {
         }
         let broker = self.cluster.coordinator(&self.options.group_id).await?;
         let mut options = self.cluster.options().client.clone();
-        // A join is answered when the slowest member has joined.
+        // The response to a join arrives only after the slowest member has joined.
         options.request_max = options.request_max.max(self.options.rebalance_max + Duration::from_secs(5));
         let coordinator = self.cluster.dedicated(broker, options).await?;
         self.coordinator = Some(coordinator.clone());
@@ -405,10 +414,10 @@ impl Membership {
     }
 }
 
-/// Sends heartbeats until one is refused for good or not answered.
+/// Sends heartbeats until one fails or is rejected with an error other than `REBALANCE_IN_PROGRESS`.
 ///
-/// In a rebalance they go on: they keep the member in the group until its owner gets to join again, which may take as
-/// long as [`MembershipOptions::rebalance_max`].
+/// Heartbeats continue during a rebalance. They keep the member in the group until its owner rejoins, which may
+/// take up to [`MembershipOptions::rebalance_max`].
 async fn send_heartbeats(
     coordinator: &Connection,
     request: &HeartbeatRequest,
@@ -421,11 +430,11 @@ async fn send_heartbeats(
             Ok(ErrorCode::None) => {}
             Ok(ErrorCode::RebalanceInProgress) => is_over.store(true, Relaxed),
             Ok(code) => {
-                tracing::debug!(group = request.group_id, %code, "the generation is over");
+                tracing::debug!(group = request.group_id, %code, "the generation has ended");
                 return;
             }
             Err(error) => {
-                tracing::debug!(group = request.group_id, %error, "heartbeat");
+                tracing::debug!(group = request.group_id, %error, "heartbeat failed");
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! ListOffsets, as a consumer and the command line need it.
+//! Offset lookups with ListOffsets, for the consumer and the command line.
 
 use super::cluster::Brokers;
 use super::{Call, ClientError, Cluster, Dial, Topic};
@@ -12,32 +12,33 @@ use highwater_protocol::messages::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Asks for the end of the log (the high watermark).
+/// The special timestamp that requests the end of the log (the high watermark).
 pub const LATEST: Timestamp = Timestamp(-1);
-/// Asks for the first offset there is.
+/// The special timestamp that requests the log start offset.
 pub const EARLIEST: Timestamp = Timestamp(-2);
 
-/// What ListOffsets found.
+/// The result of a ListOffsets lookup for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
-    /// The offset; −1 if no record is that young.
+    /// The offset that was found, or −1 if no record has the requested timestamp or a later one.
     pub offset: Offset,
-    /// The record's timestamp, if one was asked for.
+    /// The timestamp of the record that was found, if the lookup was by timestamp.
     pub timestamp: Timestamp,
-    /// The epoch the record was written in.
+    /// The leader epoch in which the record was written.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// What was found of several partitions in one attempt.
+/// The results of one ListOffsets attempt for several partitions.
 #[derive(Debug, Default)]
 pub struct FoundOffsets {
-    /// By partition; without those that nobody leads, or whose leader did not tell.
+    /// The offset found for each partition. Partitions without a leader, or whose lookup failed, are omitted.
     pub offsets: BTreeMap<Lane, FoundOffset>,
-    /// Why the others are not there.
+    /// The first error that caused a partition to be omitted from `offsets`.
     pub failed: Option<ClientError>,
 }
 
-/// The offset of the first record of `timestamp` or later, or of [`LATEST`] or [`EARLIEST`]; with retries.
+/// Looks up the offset of the first record at or after `timestamp`, which may also be [`LATEST`] or
+/// [`EARLIEST`]. Retries after retriable errors.
 pub async fn list<D: Dial>(
     cluster: &Cluster<D>,
     lane: &Lane,
@@ -52,7 +53,7 @@ pub async fn list<D: Dial>(
         .await
 }
 
-/// The same of many partitions, asked for in one request to each leader, once.
+/// Like [`list`] for many partitions, with one request to each leader and no retries.
 pub async fn list_all<'a, D: Dial>(
     cluster: &Cluster<D>,
     lanes: impl IntoIterator<Item = &'a Lane>,
@@ -61,7 +62,7 @@ pub async fn list_all<'a, D: Dial>(
     list_readable(cluster, lanes, timestamp, Isolation::ReadUncommitted).await
 }
 
-/// As [`list_all`]. For a reader of committed records the log ends at the last stable offset.
+/// Like [`list_all`], with an isolation level. With `ReadCommitted`, the log ends at the last stable offset.
 pub async fn list_readable<'a, D: Dial>(
     cluster: &Cluster<D>,
     lanes: impl IntoIterator<Item = &'a Lane>,
@@ -135,7 +136,7 @@ fn add(request: &mut ListOffsetsRequest, lane: &Lane, leader_epoch: LeaderEpoch,
     if request.topics.last().is_none_or(|topic| *topic.name != *lane.topic) {
         request.topics.push(ListOffsetsTopic { name: lane.topic.to_string(), partitions: Vec::new() });
     }
-    let partitions = &mut request.topics.last_mut().expect("just put there").partitions;
+    let partitions = &mut request.topics.last_mut().expect("the topic entry exists").partitions;
     partitions.push(ListOffsetsPartition {
         partition_index: lane.partition.0,
         current_leader_epoch: leader_epoch.0,
@@ -164,7 +165,8 @@ impl FoundOffsets {
         }
     }
 
-    /// Notes why a partition is not there. The next attempt asks who leads.
+    /// Records the error of a failed lookup, and discards the topic's metadata so that the next attempt
+    /// refreshes its leaders.
     fn fail(&mut self, cluster: &Brokers, topic: &str, error: ClientError) {
         cluster.forget(topic);
         self.failed.get_or_insert(error);

@@ -1,7 +1,8 @@
-//! The producer: partitions, batches and sends records, and tells each one's fate.
+//! The producer, which partitions, batches and sends records, and reports the outcome of each.
 //!
-//! One task drives the [`Accumulator`], which decides everything; one task per broker sends its requests in the order
-//! decided. Handles are cheap to clone; what they sent is delivered or given up even if they are dropped.
+//! One task drives the [`Accumulator`], which makes all decisions. One task per broker sends that broker's
+//! requests in the decided order. Handles are cheap to clone, and accepted records are still delivered or
+//! failed after all handles are dropped.
 
 use super::cluster::Brokers;
 use super::{ClientError, Cluster, Dial, Pending, Topic};
@@ -24,29 +25,31 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-/// How a producer sends.
+/// The batching, durability and buffering options of a [`Producer`].
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// Batching and retries.
+    /// The batching and retry settings.
     pub settings: Settings,
-    /// Whether the broker is to refuse duplicates and disorder (`enable.idempotence`). Needs `acks` of all.
+    /// Whether the broker rejects duplicate and out-of-order batches (`enable.idempotence`). Requires
+    /// [`Acks::All`].
     pub idempotent: bool,
-    /// Who must have a record before it counts as delivered (`acks`).
+    /// The replicas that must store a record before it counts as delivered (`acks`).
     pub acks: Acks,
-    /// Bytes of records under way at once (`buffer.memory`); beyond it sending waits.
+    /// The maximum total size of buffered and in-flight records (`buffer.memory`). At this limit, sending
+    /// waits.
     pub buffer_bytes_max: u32,
-    /// What the choice of partitions follows from, for records without a key.
+    /// The random seed for choosing the partitions of records without a key.
     pub partitioner_seed: u64,
 }
 
-/// Who must have a record before it counts as delivered.
+/// The replicas that must store a record before it counts as delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nobody: sent is delivered.
+    /// No acknowledgement: a record counts as delivered once it is sent (`acks=0`).
     None,
-    /// The leader.
+    /// Only the partition leader must store the record (`acks=1`).
     Leader,
-    /// All in-sync replicas.
+    /// All in-sync replicas must store the record (`acks=all`).
     All,
 }
 
@@ -93,15 +96,16 @@ enum Command {
     Flush(oneshot::Sender<()>),
 }
 
-/// What a transaction shares with the producer of its records.
+/// The state that a transaction shares with the producer that sends its records.
 #[derive(Debug)]
 pub(super) struct Sending {
     pub(super) transactional_id: String,
-    /// The first record or offset that was given up.
+    /// The first error from sending a record or committing offsets in this transaction.
     pub(super) failure: tokio::sync::OnceCell<SendError>,
 }
 
-/// Where a record's fate is told.
+/// A record that awaits its delivery result: the channel for that result, and the record's share of the buffer
+/// limit.
 #[derive(Debug)]
 struct Fate {
     told: oneshot::Sender<Result<RecordMetadata, DeliveryError>>,
@@ -109,21 +113,22 @@ struct Fate {
     _room: OwnedSemaphorePermit,
 }
 
-/// Where a delivered record is.
+/// The partition and offset of a delivered record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
-    /// Its partition.
+    /// The partition to which the record was written.
     pub partition: PartitionIndex,
-    /// Its offset; −1 if the broker did not say (no acks, or a duplicate of long ago).
+    /// The record's offset, or −1 if the broker did not report it (with `acks=0`, or for a duplicate of an old
+    /// batch).
     pub offset: Offset,
 }
 
-/// A record on its way. Waiting for it is optional.
+/// A handle to a record that the producer has accepted for delivery. Awaiting the result is optional.
 #[derive(Debug)]
 pub struct InFlight(oneshot::Receiver<Result<RecordMetadata, DeliveryError>>);
 
 impl InFlight {
-    /// Waits for the record's fate.
+    /// Waits until the record is delivered or its delivery has failed.
     pub async fn delivered(self) -> Result<RecordMetadata, SendError> {
         self.0.await.map_err(|_| SendError::Client(ClientError::Closed))?.map_err(SendError::Delivery)
     }
@@ -132,9 +137,10 @@ impl InFlight {
 /// Why a record was not sent or not delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// It was not taken: no such topic or partition, or the cluster cannot be reached.
+    /// The producer did not accept the record: the topic or partition does not exist, or the cluster is
+    /// unreachable.
     Client(ClientError),
-    /// It was taken and given up.
+    /// The producer accepted the record, but its delivery failed permanently.
     Delivery(DeliveryError),
 }
 
@@ -173,7 +179,7 @@ impl<D> Inner<D> {
 }
 
 impl<D: Dial> Producer<D> {
-    /// A producer; an idempotent one gets its identity first.
+    /// Creates a producer. An idempotent producer first obtains its producer id from a broker.
     pub async fn new(cluster: Cluster<D>, options: ProducerOptions) -> Result<Self, ClientError> {
         let identity = if options.idempotent { Some(identify(&cluster.brokers).await?) } else { None };
         let accumulator = Accumulator::new(options.settings, identity);
@@ -193,8 +199,10 @@ impl<D: Dial> Producer<D> {
         Self { inner: Arc::new(Inner { cluster, options, partitioners: Mutex::default(), room, commands }) }
     }
 
-    /// Sends a record: to `partition` if given, else by its key, else to a partition that changes from batch to batch.
-    /// Waits while too much is under way. Records of one partition keep the order of these calls.
+    /// Queues a record for sending. It goes to `partition` if given, or else to the partition for its key;
+    /// records without a key change partition from batch to batch.
+    ///
+    /// Waits while the buffer is full. The records of one partition retain the order of these calls.
     pub async fn send(
         &self,
         topic: &str,
@@ -209,7 +217,8 @@ impl<D: Dial> Producer<D> {
         let room = room.map_err(|_| ClientError::Closed)?;
         let known = inner.cluster.topic(topic).await?;
         if !inner.partitioners().contains_key(topic) {
-            // Records wait for a broker that is down, but none comes to an address that is wrong.
+            // Records can wait for a broker that is down, but a wrong advertised address never recovers, so
+            // fail early.
             inner.cluster.brokers.check_addresses().await?;
         }
         let partition = self.choose(&known, partition, &record)?;
@@ -221,11 +230,12 @@ impl<D: Dial> Producer<D> {
         Ok(InFlight(fate))
     }
 
-    /// Sends what waits for company, and waits until everything sent so far is delivered or given up.
+    /// Sends lingering batches immediately, and waits until all records sent so far are delivered or have
+    /// failed.
     pub async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
         if self.inner.commands.send(Command::Flush(done)).is_ok() {
-            // A driver that is gone has nothing left to flush.
+            // A driver that has stopped has nothing left to flush.
             let _ = flushed.await;
         }
     }
@@ -242,7 +252,7 @@ impl<D: Dial> Producer<D> {
             let partitioner = Partitioner::new(options.settings.batch_bytes_max, options.partitioner_seed);
             partitioners.insert(topic.name.clone(), partitioner);
         }
-        let partitioner = partitioners.get_mut(&topic.name).expect("just put there");
+        let partitioner = partitioners.get_mut(&topic.name).expect("the partitioner was just inserted");
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let is_led = |partition| topic.leader(partition).is_ok();
         let (key, size_bytes) = (record.key.as_deref(), record.size_bytes());
@@ -264,21 +274,23 @@ async fn identify(cluster: &Brokers) -> Result<(ProducerId, ProducerEpoch), Clie
         .await
 }
 
-/// What became of one batch.
+/// The result of one attempt to send a record batch.
 struct Settled {
     lane: Lane,
     id: BatchId,
     outcome: SendResult,
 }
 
-/// Where the fates of batches are told, all of a request's at once.
+/// The channel that reports batch outcomes to the driver, with one message for all batches of a request.
 type Settlements = mpsc::UnboundedSender<Vec<Settled>>;
 
-/// The batches for one broker that leave in one request.
+/// The record batches for one Produce request to one broker, each with its topic id.
 struct Shipment {
     batches: Vec<(Outgoing, Uuid)>,
 }
 
+/// The producer's background task, which feeds commands and batch outcomes to the [`Accumulator`] and
+/// dispatches ready batches.
 struct Driver {
     cluster: Brokers,
     accumulator: Accumulator,
@@ -288,7 +300,7 @@ struct Driver {
     token_next: u64,
     fates: SortedMap<Token, Fate>,
     flushes: Vec<oneshot::Sender<()>>,
-    /// One queue per broker, so that one that is down holds up no other.
+    /// One request queue per broker, so that an unavailable broker does not block the others.
     brokers: SortedMap<BrokerId, mpsc::UnboundedSender<Shipment>>,
     settled: Settlements,
     settlements: mpsc::UnboundedReceiver<Vec<Settled>>,
@@ -317,12 +329,12 @@ impl Driver {
         }
     }
 
-    /// Not generic, so that the task is compiled in this crate.
+    /// Spawns the driver's task. This function is not generic, so that the task is compiled in this crate.
     fn spawn(self, commands: mpsc::UnboundedReceiver<Command>) {
         tokio::spawn(self.run(commands));
     }
 
-    /// Runs until every handle is dropped and everything sent has its fate.
+    /// Runs until all producer handles are dropped and every accepted record is delivered or has failed.
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut is_open = true;
         while is_open || !self.accumulator.is_empty() {
@@ -344,7 +356,7 @@ impl Driver {
             self.ship(!is_open);
             if self.accumulator.is_empty() {
                 for flush in self.flushes.drain(..) {
-                    // Whoever flushed may have stopped waiting.
+                    // The caller of `flush` may have stopped waiting.
                     let _ = flush.send(());
                 }
             }
@@ -356,7 +368,8 @@ impl Driver {
         CoreInstant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Takes a command, and those that wait behind it, so that records that were sent together leave together.
+    /// Handles `command` and all commands queued after it, so that records that were sent together share
+    /// batches.
     fn take(&mut self, command: Command, more: &mut mpsc::UnboundedReceiver<Command>) {
         const COMMANDS_MAX: usize = 1000;
         let now = self.now();
@@ -398,7 +411,7 @@ impl Driver {
             }
             if let Some(fate) = self.fates.remove(&token) {
                 let partition = fate.partition;
-                // Waiting is optional.
+                // The caller may have dropped its `InFlight` handle.
                 let _ = fate.told.send(result.map(|offset| RecordMetadata { partition, offset }));
             }
         }
@@ -410,12 +423,12 @@ impl Driver {
                 let given_up = self.accumulator.renew_identity(identity);
                 self.tell(given_up);
             }
-            // Asked for again when the next record or time-out comes.
-            Err(error) => tracing::warn!(%error, "no new producer id"),
+            // The next record or timeout triggers another attempt.
+            Err(error) => tracing::warn!(%error, "could not renew the producer id"),
         }
     }
 
-    /// Sends what may leave, one request per leader.
+    /// Sends the batches that are ready, grouped into requests by partition leader.
     fn ship(&mut self, closes: bool) {
         let flushes = closes || !self.flushes.is_empty();
         let mut shipments: SortedMap<BrokerId, Shipment> = SortedMap::new();
@@ -424,9 +437,9 @@ impl Driver {
             match self.cluster.known_leader(&outgoing.lane.topic, outgoing.lane.partition) {
                 Some((leader, topic_id)) => {
                     let shipment = shipments.entry(leader).or_insert(Shipment { batches: Vec::new() });
-                    // Batches of one partition come one behind the other.
+                    // Batches of the same partition are adjacent.
                     if shipment.batches.last().is_some_and(|(last, _)| last.lane == outgoing.lane) {
-                        // One batch per partition and request: Kafka refuses more.
+                        // Kafka rejects a request with more than one batch for a partition.
                         let full =
                             std::mem::replace(shipment, Shipment { batches: vec![(outgoing, topic_id)] });
                         self.send_to(leader, full);
@@ -456,19 +469,21 @@ impl Driver {
         assert!(queue.send(shipment).is_ok(), "a broker's task lives as long as its queue");
     }
 
-    /// Asks who leads a topic's partitions, once for all, and has the batches tried again then.
+    /// Refreshes the metadata of `topic` with one request, and then returns `batches` to the accumulator for a
+    /// retry.
     fn look_up(&self, topic: Arc<str>, batches: Vec<Outgoing>) {
         let (cluster, settled) = (self.cluster.clone(), self.settled.clone());
         tokio::spawn(async move {
             if let Err(error) = cluster.refresh(Some(&[&topic])).await {
-                tracing::debug!(%topic, %error, "looking for a leader");
+                tracing::debug!(%topic, %error, "leader lookup failed");
             }
             settle_all(&settled, batches, SendResult::NotSent);
         });
     }
 }
 
-/// Sends one broker's requests in order. Answers are waited for elsewhere, so that several are under way.
+/// Sends one broker's Produce requests in order. Separate tasks await the responses, so that several requests
+/// can be in flight.
 async fn serve_broker(
     cluster: &Brokers,
     broker: BrokerId,
@@ -512,14 +527,14 @@ async fn answer(
     let answer = match pending.answer().await {
         Ok(answer) => answer,
         Err(error) => {
-            tracing::debug!(%error, "produce without an answer");
+            tracing::debug!(%error, "produce request failed without an answer");
             forget_topics(cluster, &batches);
             return settle_all(settled, without_ids(batches), SendResult::Unknown);
         }
     };
     let outcomes = outcomes(&answer);
     let outcome = |(Outgoing { lane, id, .. }, topic_id): (Outgoing, Uuid)| {
-        // From version 13 on topics have ids instead of names (KIP-516).
+        // From version 13 on, responses identify topics by id instead of name (KIP-516).
         let found = outcomes
             .get(&(&*lane.topic, Uuid::default(), lane.partition))
             .or_else(|| outcomes.get(&("", topic_id, lane.partition)));
@@ -529,11 +544,12 @@ async fn answer(
         }
         Settled { lane, id, outcome }
     };
-    // The producer may be gone.
+    // The driver may have stopped.
     let _ = settled.send(batches.into_iter().map(outcome).collect());
 }
 
-/// What became of each partition, by the topic's name or, where it has none, by its id.
+/// Indexes the partition results of a Produce response by topic name, or by topic id if the response has no
+/// names.
 fn outcomes(answer: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex), SendResult> {
     let mut outcomes = SortedMap::new();
     for topic in &answer.responses {
@@ -549,7 +565,7 @@ fn outcomes(answer: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex),
     outcomes
 }
 
-/// The broker's own words, for the batch and for single records of it.
+/// Extracts the broker's error code and messages for a rejected batch and for its individual records.
 fn refusal(answer: &PartitionProduceResponse) -> ProduceRefusal {
     let message = answer.error_message.as_deref().filter(|message| !message.is_empty());
     let faults = answer.record_errors.iter().map(|fault| {
@@ -559,7 +575,8 @@ fn refusal(answer: &PartitionProduceResponse) -> ProduceRefusal {
     ProduceRefusal { code: answer.error_code, message: message.map(Into::into), records: faults.collect() }
 }
 
-/// Whatever failed, the leaders may be others by now.
+/// Discards the cached metadata of the batches' topics, because their leaders may have changed after any
+/// failure.
 fn forget_topics(cluster: &Brokers, batches: &[(Outgoing, Uuid)]) {
     for (Outgoing { lane, .. }, _) in batches {
         cluster.forget(&lane.topic);
@@ -572,7 +589,7 @@ fn without_ids(batches: Vec<(Outgoing, Uuid)>) -> impl Iterator<Item = Outgoing>
 
 fn settle_all(settled: &Settlements, batches: impl IntoIterator<Item = Outgoing>, outcome: SendResult) {
     let settle = |Outgoing { lane, id, .. }| Settled { lane, id, outcome: outcome.clone() };
-    // The producer may be gone.
+    // The driver may have stopped.
     let _ = settled.send(batches.into_iter().map(settle).collect());
 }
 

@@ -1,7 +1,7 @@
-//! The share consumer: a member of a share group, whose records are acknowledged one by one (KIP-932).
+//! The share consumer: a member of a share group, which acknowledges records individually (KIP-932).
 //!
-//! One task drives the [`Member`], which decides everything; one task per broker sends its requests, so that one that is
-//! down holds up no other.
+//! One task drives the [`Member`], which makes all decisions. One task per broker sends that broker's requests,
+//! so that an unavailable broker does not block the others.
 
 use super::cluster::Brokers;
 use super::{ClientError, Cluster, Connection, Dial};
@@ -22,38 +22,39 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub use highwater_core::client::share::{AcknowledgeType, LostAcknowledgement, SharedRecord};
 pub use highwater_core::share::FailureReason;
 
-/// How long to look for the group's coordinator before the member asks again.
+/// The timeout for finding the group's coordinator. After it, the heartbeat fails and the member retries.
 const COORDINATOR_MAX: Duration = Duration::from_secs(5);
-/// How long records may take to arrive that a broker has given out already.
+/// The extra time, beyond the fetch wait, allowed for records that a broker has already sent to arrive.
 const UNDER_WAY_MAX: Duration = Duration::from_millis(250);
-/// How long [`ShareConsumer::close`] waits for brokers that do not answer.
+/// How long [`ShareConsumer::close`] waits for unresponsive brokers.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
-/// How many acknowledgements that do not hold are remembered for the next commit.
+/// The maximum number of failed acknowledgements that are retained for the next commit to report.
 const LOST_MAX: usize = 10_000;
 
-/// How a share consumer takes part in its group.
+/// The group identity, fetch limits and acknowledgement mode of a [`ShareConsumer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareOptions {
-    /// The group (`group.id`).
+    /// The id of the share group (`group.id`).
     pub group_id: String,
-    /// The member's name, which no other member of the group may have: a random UUID, for example.
+    /// The member's id, which must be unique within the group: a random UUID, for example.
     pub member_id: String,
-    /// Most records of one [`ShareConsumer::poll`] (`max.poll.records`).
+    /// The maximum number of records that one [`ShareConsumer::poll`] returns (`max.poll.records`).
     pub records_max: usize,
-    /// Longest wait for records (`fetch.max.wait.ms`).
+    /// The maximum time that a poll waits for records (`fetch.max.wait.ms`).
     pub wait_max: Duration,
-    /// Most bytes of one answer (`fetch.max.bytes`).
+    /// The maximum size of a fetch response (`fetch.max.bytes`).
     pub fetch_bytes_max: i32,
-    /// Whether each poll accepts what the one before has returned, apart from records that were acknowledged otherwise
-    /// (`share.acknowledgement.mode=implicit`).
+    /// Whether each poll implicitly accepts the records of the previous poll that were not acknowledged
+    /// explicitly (`share.acknowledgement.mode=implicit`).
     pub accepts_by_polling: bool,
-    /// Whether records stay locked until they are acknowledged, however long that takes. Otherwise others get them after
-    /// `share.record.lock.duration.ms`, unless the consumer asks for more time with [`AcknowledgeType::Renew`].
+    /// Whether the consumer renews its record locks automatically until it acknowledges the records. Otherwise
+    /// a lock expires after `share.record.lock.duration.ms`, unless the application extends it with
+    /// [`AcknowledgeType::Renew`].
     pub renews_locks: bool,
 }
 
 impl ShareOptions {
-    /// Kafka's defaults for a member of a group.
+    /// Creates options for a member of `group_id`, with Kafka's defaults.
     pub fn of_group(group_id: impl Into<String>, member_id: impl Into<String>) -> Self {
         Self {
             group_id: group_id.into(),
@@ -67,7 +68,8 @@ impl ShareOptions {
     }
 }
 
-/// A member of a share group. Each record that it gets is its own until it says what became of it.
+/// A member of a share group. Each record that it receives is locked for this member until it is acknowledged
+/// or the lock expires.
 ///
 /// ```no_run
 /// use highwater_client::{
@@ -85,7 +87,7 @@ impl ShareOptions {
 ///             consumer.acknowledge(&record, AcknowledgeType::Release);
 ///         }
 ///     }
-///     // The next poll accepts all the others; so does this, and it waits until that is stored.
+///     // The next poll would accept all other records. `commit` does so now, and waits until that is persisted.
 ///     for lost in consumer.commit().await? {
 ///         eprintln!("{} to {} may come again: {}", lost.first, lost.last, lost.error);
 ///     }
@@ -94,18 +96,20 @@ impl ShareOptions {
 /// # }
 /// ```
 ///
-/// Brokers that die, partitions that move and sessions that end are dealt with inside: what the consumer had there comes
-/// again, here or elsewhere. Only what waiting cannot mend is an error, and the last thing to hear of the consumer.
+/// The consumer recovers from broker failures, leader changes and lost sessions internally; the affected
+/// records are redelivered to this or another member. It returns an error only for a failure that retrying
+/// cannot fix, and is unusable afterwards.
 #[derive(Debug)]
 pub struct ShareConsumer {
     options: ShareOptions,
     commands: mpsc::UnboundedSender<Command>,
     arrivals: mpsc::UnboundedReceiver<Result<Vec<SharedRecord>, ClientError>>,
-    /// Records that have come and were not returned yet.
+    /// Records that have been received but not yet returned by a poll.
     waiting: VecDeque<SharedRecord>,
-    /// How many were returned.
+    /// The total number of records that polls have returned.
     returned: u64,
-    /// Those that the next poll accepts, by the numbers of their deliveries.
+    /// The polled records that the next poll or commit accepts implicitly, keyed by the sequence number of
+    /// their `Delivery`.
     unsaid: SortedMap<u64, Delivery>,
 }
 
@@ -120,7 +124,7 @@ enum Command {
 }
 
 impl ShareConsumer {
-    /// A member of a group that shares the records of these topics.
+    /// Creates a consumer that joins a share group and subscribes to `topics`.
     pub fn subscribe<D: Dial>(
         cluster: Cluster<D>,
         options: ShareOptions,
@@ -134,15 +138,15 @@ impl ShareConsumer {
         Self { options, commands, arrivals, waiting, returned: 0, unsaid }
     }
 
-    /// The next records, perhaps none: up to [`ShareOptions::records_max`].
+    /// Returns the next records, at most [`ShareOptions::records_max`]. The result may be empty.
     ///
-    /// Dropping the call loses nothing: the next one returns what came meanwhile.
+    /// Cancel-safe: the next call returns any records that arrived meanwhile.
     pub async fn poll(&mut self) -> Result<Vec<SharedRecord>, ClientError> {
         self.poll_at_most(self.options.records_max).await
     }
 
-    /// As [`ShareConsumer::poll`], but with no more records than this, and none on their way. For those who work on several
-    /// records at once, and want as many as they have free hands.
+    /// Like [`ShareConsumer::poll`], but returns at most `records_max` records and does not prefetch more. Use
+    /// it to request only as many records as there are idle workers.
     pub async fn poll_at_most(&mut self, records_max: usize) -> Result<Vec<SharedRecord>, ClientError> {
         if self.options.accepts_by_polling {
             self.accept_unsaid();
@@ -151,12 +155,12 @@ impl ShareConsumer {
             self.waiting.extend(arrived?);
         }
         if self.waiting.is_empty() && records_max > 0 {
-            // A consumer that has failed says why among the arrivals.
+            // If the driver has failed, its error arrives through the record channel.
             let _ = self.tell(Command::Want(self.returned + records_max as u64));
             if let Ok(arrived) = timeout(self.options.wait_max, self.arrivals.recv()).await {
                 self.waiting.extend(arrived.ok_or(ClientError::Closed)??);
             }
-            // Nothing is locked for an application that is busy with other records.
+            // Stop fetching, so that no records are locked while the application is busy.
             let _ = self.tell(Command::Want(0));
         }
         let records: Vec<_> = self.waiting.drain(..records_max.min(self.waiting.len())).collect();
@@ -168,12 +172,12 @@ impl ShareConsumer {
         Ok(records)
     }
 
-    /// Takes no more records until the next poll, and returns those that had come and were not polled. Records given back from
-    /// then on come to other members, not to this one again.
+    /// Stops fetching until the next poll, and returns the records that were received but not polled. Records
+    /// released after this call go to other members rather than back to this one.
     pub async fn stop_taking(&mut self) -> Vec<SharedRecord> {
-        // A consumer that has failed has none on their way.
+        // If the driver has failed, no fetch is in flight.
         let _ = self.tell(Command::Want(0));
-        // A broker may have been asked for some just now.
+        // A fetch may still be in flight.
         let arrivals = async {
             while let Some(Ok(arrived)) = self.arrivals.recv().await {
                 self.waiting.extend(arrived);
@@ -183,15 +187,15 @@ impl ShareConsumer {
         self.waiting.drain(..).collect()
     }
 
-    /// Says what became of a record. It leaves with the next poll, or after a moment.
+    /// Acknowledges a record. The acknowledgement is sent with the next poll, or after a short delay.
     pub fn acknowledge(&mut self, record: &SharedRecord, kind: AcknowledgeType) {
         self.unsaid.remove(&record.delivery.number());
-        // A consumer that has failed says so when it is polled.
+        // If the driver has failed, the next poll reports the error.
         let _ = self.tell(Command::Acknowledge(record.delivery, kind));
     }
 
-    /// As [`ShareConsumer::acknowledge`], for a record that is not done, and why. If the group gives it up now, the reason
-    /// stands in its dead letter. Apache Kafka passes over it.
+    /// Like [`ShareConsumer::acknowledge`], with the reason why processing the record failed. If the group now
+    /// gives the record up, its dead letter includes the reason. Apache Kafka ignores the reason.
     pub fn acknowledge_failed(
         &mut self,
         record: &SharedRecord,
@@ -199,19 +203,19 @@ impl ShareConsumer {
         reason: FailureReason,
     ) {
         self.unsaid.remove(&record.delivery.number());
-        // As above.
+        // If the driver has failed, the next poll reports the error.
         let _ = self.tell(Command::Fail(record.delivery, kind, reason));
     }
 
-    /// Gives back a record on which nobody has worked. Another member gets it, and this delivery is not counted among its
-    /// attempts. Apache Kafka counts it all the same.
+    /// Releases a record that the application has not processed, so that another member can acquire it. This
+    /// delivery does not count as an attempt, except on Apache Kafka.
     pub fn give_back(&mut self, record: &SharedRecord) {
         self.unsaid.remove(&record.delivery.number());
-        // As above.
+        // If the driver has failed, the next poll reports the error.
         let _ = self.tell(Command::Return(record.delivery));
     }
 
-    /// Says the same of several records.
+    /// Acknowledges all `records` with the same `kind`.
     pub fn acknowledge_all<'a>(
         &mut self,
         records: impl IntoIterator<Item = &'a SharedRecord>,
@@ -220,8 +224,8 @@ impl ShareConsumer {
         records.into_iter().for_each(|record| self.acknowledge(record, kind));
     }
 
-    /// Waits until everything that was acknowledged is stored, and tells which acknowledgements since the last commit do not
-    /// hold: those records may come again.
+    /// Waits until all acknowledgements so far are persisted or have failed. Returns those that failed since
+    /// the last commit; their records may be redelivered.
     pub async fn commit(&mut self) -> Result<Vec<LostAcknowledgement>, ClientError> {
         if self.options.accepts_by_polling {
             self.accept_unsaid();
@@ -231,12 +235,13 @@ impl ShareConsumer {
         committed.await.map_err(|_| ClientError::Closed)
     }
 
-    /// Leaves the group. What was acknowledged is stored, and everything else goes back at once, the records of the last poll
-    /// included: [`ShareConsumer::commit`] accepts those.
+    /// Leaves the group. Pending acknowledgements are persisted, and all other records are released
+    /// immediately. This includes the records of the last poll, so call [`ShareConsumer::commit`] first to
+    /// accept them.
     pub async fn close(self) -> Result<(), ClientError> {
         let (done, closed) = oneshot::channel();
         if self.tell(Command::Close(done)).is_err() {
-            return Ok(()); // it had failed, and was told so
+            return Ok(()); // the driver has already failed and reported its error
         }
         let closed = timeout(CLOSE_MAX, closed).await;
         closed.map_err(|_| ClientError::TimedOut)?.map_err(|_| ClientError::Closed)
@@ -244,7 +249,7 @@ impl ShareConsumer {
 
     fn accept_unsaid(&mut self) {
         for delivery in std::mem::take(&mut self.unsaid).into_values() {
-            // As above.
+            // If the driver has failed, the next poll reports the error.
             let _ = self.tell(Command::Acknowledge(delivery, AcknowledgeType::Accept));
         }
     }
@@ -254,7 +259,7 @@ impl ShareConsumer {
     }
 }
 
-/// What the member hears, or why it cannot go on.
+/// An input for the [`Member`] state machine, or a fatal error that stops the consumer.
 type Heard = Result<Input, ClientError>;
 
 #[derive(Debug)]
@@ -263,6 +268,8 @@ enum Call {
     Acknowledge(ShareAcknowledgeRequest),
 }
 
+/// The share consumer's background task, which feeds commands and responses to the [`Member`] and executes its
+/// effects.
 struct Driver {
     cluster: Brokers,
     member: Member,
@@ -274,7 +281,8 @@ struct Driver {
     commits: SortedMap<Token, oneshot::Sender<Vec<LostAcknowledgement>>>,
     lost: Vec<LostAcknowledgement>,
     arrive: mpsc::UnboundedSender<Result<Vec<SharedRecord>, ClientError>>,
-    /// One queue per broker. With it the connection ends, and what the member has there goes back.
+    /// One request queue per broker. Dropping a queue closes its connection, and the broker then releases the
+    /// member's records.
     brokers: SortedMap<BrokerId, mpsc::UnboundedSender<Call>>,
     coordinator: mpsc::UnboundedSender<ShareGroupHeartbeatRequest>,
     hear: mpsc::UnboundedSender<Heard>,
@@ -320,12 +328,12 @@ impl Driver {
         }
     }
 
-    /// Not generic, so that the task is compiled in this crate.
+    /// Spawns the driver's task. This function is not generic, so that the task is compiled in this crate.
     fn spawn(self, commands: mpsc::UnboundedReceiver<Command>) {
         tokio::spawn(self.run(commands));
     }
 
-    /// Runs until the member has left, or cannot go on.
+    /// Runs until the member has left the group or has failed permanently.
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut closing: Vec<oneshot::Sender<()>> = Vec::new();
         let mut is_open = true;
@@ -344,7 +352,7 @@ impl Driver {
                 heard = self.heard.recv() => match heard {
                     Some(Ok(input)) => self.input(input),
                     Some(Err(error)) => self.fail(error),
-                    None => unreachable!("the driver has a sender itself"),
+                    None => unreachable!("the driver holds a sender"),
                 },
                 command = commands.recv(), if is_open => match command {
                     Some(Command::Close(done)) => {
@@ -360,7 +368,7 @@ impl Driver {
             }
         }
         for done in closing {
-            // Whoever closed it may have stopped waiting.
+            // The caller of `close` may have stopped waiting.
             let _ = done.send(());
         }
     }
@@ -385,12 +393,12 @@ impl Driver {
                 self.commits.insert(self.token_last, done);
                 self.input(Input::Commit(self.token_last));
             }
-            Command::Close(_) => unreachable!("taken by whoever answers it"),
+            Command::Close(_) => unreachable!("the run loop handles this command"),
         }
     }
 
     fn fail(&mut self, error: ClientError) {
-        // The consumer may be gone.
+        // The consumer may have been dropped.
         let _ = self.arrive.send(Err(error));
         self.is_over = true;
     }
@@ -400,7 +408,7 @@ impl Driver {
         for effect in effects {
             match effect {
                 Effect::Heartbeat(request) => {
-                    assert!(self.coordinator.send(request).is_ok(), "its task lives as long as the queue");
+                    assert!(self.coordinator.send(request).is_ok(), "the heartbeat task lives as long as the queue");
                 }
                 Effect::FindLeaders => self.find_leaders(),
                 Effect::Fetch(broker, request) => self.send_to(broker, Call::Fetch(request)),
@@ -409,13 +417,13 @@ impl Driver {
                     self.brokers.remove(&broker);
                 }
                 Effect::Records(records) => {
-                    // Without a consumer the member is about to close, which gives them back.
+                    // If the consumer was dropped, the member is about to close, which releases these records.
                     let _ = self.arrive.send(Ok(records));
                 }
                 Effect::Lost(lost) => self.remember_lost(lost),
                 Effect::Committed(token) => {
                     if let Some(done) = self.commits.remove(&token) {
-                        // Nobody may wait any more.
+                        // The caller of `commit` may have stopped waiting.
                         let _ = done.send(std::mem::take(&mut self.lost));
                     }
                 }
@@ -429,7 +437,7 @@ impl Driver {
         for lost in lost {
             let LostAcknowledgement { lane, first, last, error } = &lost;
             let (group, topic, partition) = (&self.group_id, &lane.topic, lane.partition.0);
-            tracing::debug!(group, %topic, partition, %first, %last, %error, "an acknowledgement does not hold");
+            tracing::debug!(group, %topic, partition, %first, %last, %error, "acknowledgement failed");
             if self.lost.len() < LOST_MAX {
                 self.lost.push(lost);
             }
@@ -448,11 +456,11 @@ impl Driver {
     fn find_leaders(&self) {
         let (cluster, topics, hear) = (self.cluster.clone(), self.topics.clone(), self.hear.clone());
         tokio::spawn(async move {
-            // What was known may be why they are looked for.
+            // Stale cached metadata may be the reason for this lookup.
             topics.iter().for_each(|topic| cluster.forget(topic));
             let names: Vec<&str> = topics.iter().map(String::as_str).collect();
             if let Err(error) = cluster.refresh(Some(&names)).await {
-                tracing::debug!(%error, "looking for leaders");
+                tracing::debug!(%error, "leader lookup failed");
             }
             let found = topics.iter().filter_map(|name| {
                 let topic = cluster.known_topic(name)?;
@@ -460,13 +468,13 @@ impl Driver {
                 let leaders = topic.partitions.iter().filter_map(led).collect();
                 Some(FoundTopic { name: name.as_str().into(), id: TopicId(topic.id.0), leaders })
             });
-            // The driver may be gone.
+            // The driver may have stopped.
             let _ = hear.send(Ok(Input::Found(found.collect())));
         });
     }
 }
 
-/// Sends heartbeats, each to whoever coordinates the group then.
+/// Sends each queued heartbeat to the group's current coordinator, and passes the response to the driver.
 async fn serve_coordinator(
     cluster: Brokers,
     mut heartbeats: mpsc::UnboundedReceiver<ShareGroupHeartbeatRequest>,
@@ -493,7 +501,7 @@ async fn heartbeat(
         Some(known) => known,
         None => match timeout(COORDINATOR_MAX, cluster.coordinator(&request.group_id)).await {
             Ok(Ok(found)) => found,
-            // The member knows which of them pass.
+            // The `Member` decides which error codes are retriable.
             Ok(Err(ClientError::Kafka(error_code, error_message))) => {
                 return Ok(ShareGroupHeartbeatResponse { error_code, error_message, ..Default::default() });
             }
@@ -505,8 +513,8 @@ async fn heartbeat(
     cluster.send_to(found, request).await
 }
 
-/// Sends one broker's requests, one after the other, by a connection of their own: the broker gives back what the member has
-/// when it ends.
+/// Sends one broker's requests sequentially over a dedicated connection. When that connection closes, the
+/// broker releases the member's records.
 async fn serve_broker(
     cluster: Brokers,
     broker: BrokerId,
@@ -544,12 +552,13 @@ async fn ask<R: Request + Sync>(
     connection.send(request).await
 }
 
-/// An answer, or none where asking again may help.
+/// Maps a retriable error or a Kafka error code to `Ok(None)`, so that the member retries the request. Any
+/// other error is fatal.
 fn heard<A>(answer: Result<A, ClientError>) -> Result<Option<A>, ClientError> {
     match answer {
         Ok(answer) => Ok(Some(answer)),
         Err(error) if error.is_retriable() || matches!(error, ClientError::Kafka(..)) => {
-            tracing::debug!(%error, "share group");
+            tracing::debug!(%error, "share group request failed");
             Ok(None)
         }
         Err(error) => Err(error),

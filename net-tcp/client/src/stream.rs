@@ -1,4 +1,5 @@
-//! The byte stream under a connection. Servers and links between nodes use the same trait, so one simulated network carries all.
+//! The byte stream underlying a connection. Clients, servers and peer links use the same trait, so one
+//! simulated network can carry all their traffic.
 
 pub use highwater_core::transport::FilePart;
 use std::io;
@@ -7,9 +8,10 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::net::TcpStream;
 
-/// A byte stream that a connection can live on.
+/// A bidirectional byte stream that can carry a connection.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// The stream, woken by the runtime that this is called on: a socket belongs to the one it was made on.
+    /// Moves the stream to the runtime on which this is called. A socket otherwise stays registered with the
+    /// runtime that created it.
     fn adopted(self) -> io::Result<Self>
     where
         Self: Sized,
@@ -17,27 +19,29 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
         Ok(self)
     }
 
-    /// Completes the handshake of TLS, if there is one. Returns the user that the other side's certificate names.
+    /// Completes the TLS handshake, if the stream uses TLS. Returns the principal named by the peer's
+    /// certificate, if any.
     fn poll_handshake(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<Option<String>>> {
         Poll::Ready(Ok(None))
     }
 
-    /// Reads what is there now, asking the kernel and not what the runtime knows of it; `WouldBlock` if that is nothing,
-    /// or if the stream cannot be asked so.
+    /// Reads the available bytes directly from the kernel, bypassing the runtime's readiness tracking. Returns
+    /// `WouldBlock` if there are none, or if the stream does not support direct reads.
     fn read_now(&mut self, _buf: &mut [u8]) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
     }
 
-    /// The connection has been silent for a while: gives back the memory that only a busy one needs.
+    /// Frees the memory that only an active connection needs. Called when the connection has been idle for a
+    /// while.
     fn release(&mut self) {}
 
-    /// Whether [`Stream::poll_send_file`] works on this stream for this part.
+    /// Whether this stream can send the given file part with [`Stream::poll_send_file`].
     fn sends_files(&self, _part: &dyn FilePart) -> bool {
         false
     }
 
-    /// Sends up to `len` bytes of `part`, from `pos` on, without passing them through user space.
-    /// Never called unless [`Stream::sends_files`] said yes.
+    /// Sends up to `len` bytes of `part`, starting at `pos`, without copying them through user space. Called
+    /// only if [`Stream::sends_files`] returned `true`.
     fn poll_send_file(
         self: Pin<&mut Self>,
         _cx: &mut Context<'_>,
@@ -48,8 +52,8 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
         Poll::Ready(Err(io::ErrorKind::Unsupported.into()))
     }
 
-    /// Writes `buf`, which a file sent by [`Stream::poll_send_file`] follows at once: the stream may wait for that
-    /// before it wakes the peer.
+    /// Writes `buf`, which a call to [`Stream::poll_send_file`] will follow immediately. The stream may delay
+    /// transmission until then, so that the peer is woken only once.
     fn poll_write_before_file(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -67,7 +71,7 @@ impl Stream for TcpStream {
 
     #[cfg(not(madsim))]
     fn read_now(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        // The runtime's sockets do not block.
+        // The runtime's sockets are non-blocking.
         io::Read::read(&mut &*socket2::SockRef::from(&*self), buf)
     }
 }

@@ -1,7 +1,8 @@
-//! The transactional producer: records and a group's offsets that count together, or not at all.
+//! The transactional producer, which commits records and a group's offsets atomically.
 //!
-//! It speaks the protocol of KIP-890, which Apache Kafka has since 4.0: brokers add partitions to the transaction, and each
-//! transaction has its own epoch. So nothing that one transaction has sent can land in the next.
+//! It uses the protocol of KIP-890, which Apache Kafka supports since 4.0: brokers add partitions to the
+//! transaction, and each transaction has its own producer epoch. A delayed request from one transaction
+//! therefore cannot become part of the next.
 
 use super::membership::refused;
 use super::producer::Sending;
@@ -19,26 +20,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The first version of EndTxn that answers with the next epoch.
+/// The first EndTxn version whose response contains the next producer epoch (KIP-890).
 const NEXT_EPOCH_SINCE: i16 = 5;
 
-/// Who a transactional producer is.
+/// The transactional id and transaction timeout of a [`TransactionalProducer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionOptions {
-    /// A name that outlives restarts (`transactional.id`). The newest producer of this name fences all before it.
+    /// The producer's id that is stable across restarts (`transactional.id`). The newest producer with this id
+    /// fences all earlier ones.
     pub transactional_id: String,
     /// How long a transaction may stay open before the broker aborts it (`transaction.timeout.ms`).
     pub timeout: Duration,
 }
 
 impl TransactionOptions {
-    /// Kafka's defaults for an id.
+    /// Creates options for the transactional id `id`, with Kafka's default timeout.
     pub fn of_id(id: impl Into<String>) -> Self {
         Self { transactional_id: id.into(), timeout: Duration::from_secs(60) }
     }
 }
 
-/// How far a group has read; see [`Consumer::group_offsets`](super::Consumer::group_offsets).
+/// A consumer group's offsets, to be committed in a transaction. See
+/// [`Consumer::group_offsets`](super::Consumer::group_offsets).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOffsets {
     pub(super) group_id: String,
@@ -49,7 +52,8 @@ pub struct GroupOffsets {
 }
 
 impl GroupOffsets {
-    /// Offsets of a reader that is no member of the group. Only the transactional id fences such a reader.
+    /// Creates offsets for a consumer that is not a member of the group. Only the transactional id fences such
+    /// a consumer.
     pub fn without_member(group_id: impl Into<String>, positions: BTreeMap<Lane, Position>) -> Self {
         Self {
             group_id: group_id.into(),
@@ -88,13 +92,16 @@ pub struct TransactionalProducer<D> {
     options: ProducerOptions,
     own: TransactionOptions,
     identity: (ProducerId, ProducerEpoch),
-    /// Something was sent in this epoch, and the coordinator has not confirmed its end.
+    /// Whether records or offsets were sent in the current epoch, and the coordinator has not yet confirmed the
+    /// end of that transaction.
     is_epoch_used: bool,
-    /// Who answered last: for the transactional id, and for each group.
+    /// The last coordinator that responded, for each group id and, under the key `None`, for the transactional
+    /// id.
     coordinators: BTreeMap<Option<String>, BrokerId>,
 }
 
-/// An open transaction. One that is dropped is aborted by the next [`TransactionalProducer::begin`], or by its time-out.
+/// An open transaction. If it is dropped, the next [`TransactionalProducer::begin`] or the transaction timeout
+/// aborts it.
 #[derive(Debug)]
 pub struct Transaction<'a, D> {
     of: &'a mut TransactionalProducer<D>,
@@ -103,7 +110,8 @@ pub struct Transaction<'a, D> {
 }
 
 impl<D: Dial> TransactionalProducer<D> {
-    /// Takes the transactional id over. A transaction that an earlier producer has left open is aborted.
+    /// Creates a producer that takes over the transactional id, and aborts any transaction that an earlier
+    /// producer left open.
     pub async fn new(
         cluster: Cluster<D>,
         options: ProducerOptions,
@@ -125,12 +133,13 @@ impl<D: Dial> TransactionalProducer<D> {
         Ok(producer)
     }
 
-    /// Begins a transaction. `PRODUCER_FENCED` means that another producer has the id: this one is of no more use.
+    /// Begins a transaction. The error `PRODUCER_FENCED` means that another producer has taken over the
+    /// transactional id, and this producer is unusable.
     pub async fn begin(&mut self) -> Result<Transaction<'_, D>, ClientError> {
         if self.is_epoch_used {
             self.init().await?;
         }
-        // Records without a key would all go to one partition if each transaction drew the same.
+        // With the same seed in every transaction, all records without a key would go to one partition.
         self.options.partitioner_seed = self.options.partitioner_seed.wrapping_add(1);
         let sending = Arc::new(Sending {
             transactional_id: self.own.transactional_id.clone(),
@@ -173,7 +182,8 @@ impl<D: Dial> TransactionalProducer<D> {
         (self.identity, self.is_epoch_used) = ((ProducerId(id), ProducerEpoch(epoch)), false);
     }
 
-    /// Asks the coordinator of a group, or else that of the transactional id, with retries.
+    /// Sends a request to the coordinator of `group`, or to the transaction coordinator if `group` is `None`.
+    /// Retries while sending or `check` fails with a retriable error.
     async fn ask<R: Request + Sync>(
         &mut self,
         group: Option<&str>,
@@ -191,7 +201,7 @@ impl<D: Dial> TransactionalProducer<D> {
                     (None, None) => cluster.transaction_coordinator(id).await?,
                 };
                 let answer = cluster.send_to(coordinator, request).await.map_err(|error| match error {
-                    // It has left the cluster since.
+                    // The coordinator has left the cluster since it was looked up.
                     ClientError::Kafka(ErrorCode::BrokerNotAvailable, why) => {
                         ClientError::Kafka(ErrorCode::CoordinatorNotAvailable, why)
                     }
@@ -246,7 +256,8 @@ impl<D: Dial> TransactionalProducer<D> {
 }
 
 impl<D: Dial> Transaction<'_, D> {
-    /// As [`Producer::send`]. There is no need to wait for the record: if it fails, so does the commit.
+    /// Like [`Producer::send`], within this transaction. The caller need not await the record: if its delivery
+    /// fails, the commit fails too.
     pub async fn send(
         &mut self,
         topic: &str,
@@ -258,7 +269,8 @@ impl<D: Dial> Transaction<'_, D> {
         sent.inspect_err(|error| self.fail(error.clone()))
     }
 
-    /// Commits a group's offsets with this transaction. The group refuses them if it has rebalanced since they were read.
+    /// Adds a group's offsets to this transaction. The coordinator rejects them if the group has rebalanced
+    /// since they were read.
     pub async fn send_offsets(&mut self, offsets: &GroupOffsets) -> Result<(), ClientError> {
         if offsets.positions.is_empty() {
             return Ok(());
@@ -268,13 +280,15 @@ impl<D: Dial> Transaction<'_, D> {
     }
 
     fn fail(&self, error: SendError) {
-        // The first failure is the cause of the others.
+        // Retain only the first failure, which causes the later ones.
         let _ = self.sending.failure.set(error);
     }
 
-    /// Waits for all records, and commits. If anything of the transaction has failed, it aborts and returns that failure.
+    /// Waits for all records, and commits the transaction. If any record or offset commit has failed, aborts
+    /// instead and returns that failure.
     ///
-    /// After a [`SendError::Client`] the transaction may be committed all the same. The group's offsets tell.
+    /// After a [`SendError::Client`], the transaction may nevertheless be committed. The group's committed
+    /// offsets show whether it was.
     pub async fn commit(self) -> Result<(), SendError> {
         self.records.flush().await;
         let failure = self.sending.failure.get().cloned();
@@ -282,7 +296,7 @@ impl<D: Dial> Transaction<'_, D> {
         failure.map_or(ended.map_err(SendError::Client), Err)
     }
 
-    /// Aborts. Readers of committed records never see what it has sent.
+    /// Aborts the transaction. Consumers with `read_committed` isolation never see its records.
     pub async fn abort(self) -> Result<(), ClientError> {
         self.of.end(false).await
     }

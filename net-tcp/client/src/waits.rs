@@ -1,7 +1,9 @@
-//! What the calls of a client wait for at the moment, so that whoever waits with them can be told.
+//! Tracks the resources that a client's calls are waiting for, so that an application can show its user why it
+//! is blocked.
 //!
-//! Calls are tried again in many places: by producers, members of groups, commands. None of them need speak of it. Whatever they lack
-//! is noted here when it is found missing, and forgotten once it is there, or once nobody has asked for it for a while.
+//! Producers, group members and commands all retry calls, and none of them has to report that. The tracker
+//! records a resource when an attempt to reach it starts or fails. It removes the resource when an attempt
+//! succeeds, or when there has been no attempt for a while.
 
 use super::{BrokerAddress, ClientError};
 use highwater_core::ids::PartitionIndex;
@@ -10,61 +12,62 @@ use highwater_protocol::ApiKey;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Nobody waits any more for what was not asked for in so long a time.
+/// A wait expires if no new attempt starts within this time after the last one ended.
 const ASKED_MAX: Duration = Duration::from_secs(3);
 
-/// So few need no clearing.
+/// The lower bound for the entry count on which pruning is based. The tracker prunes expired waits when it
+/// reaches twice that count.
 const KEPT_MIN: usize = 64;
 
-/// What a client needs and does not have.
+/// A resource that a client call is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Awaited {
-    /// A connection to whichever broker answers.
+    /// A connection to any reachable broker.
     AnyBroker,
-    /// A connection to this broker.
+    /// A connection to the broker at this address.
     Broker(BrokerAddress),
-    /// The coordinator of a group.
+    /// The coordinator of the group with this id.
     Coordinator(String),
-    /// Somebody who leads a partition.
+    /// A leader for this topic and partition.
     Leader(String, PartitionIndex),
-    /// The answer to a request that a broker has.
+    /// The response to an in-flight request, identified by broker address and API key.
     Answer(BrokerAddress, ApiKey),
-    /// The coordinator of a transactional id.
+    /// The coordinator of this transactional id.
     TransactionCoordinator(String),
 }
 
-/// Something that is waited for.
+/// A report on one resource that the client is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// What.
+    /// The awaited resource.
     pub what: Awaited,
-    /// For how long.
+    /// How long the client has been waiting.
     pub time: Duration,
-    /// What came of the last attempt; [`ClientError::TimedOut`] while the first one lasts.
+    /// The error of the last attempt, or [`ClientError::TimedOut`] while the first attempt is in progress.
     pub why: ClientError,
 }
 
 #[derive(Debug)]
 struct Lack {
     since: Instant,
-    /// The end of the last attempt: one that failed, or the latest possible one of an attempt that is under way.
+    /// The time at which the last attempt failed, or the deadline of the attempt in progress.
     until: Instant,
     why: ClientError,
 }
 
-/// See the [module](self).
+/// Tracks the resources that a client's calls are waiting for. See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     lacks: SortedMap<Awaited, Lack>,
-    /// How many there were after the last clearing.
+    /// The number of entries that remained after the last pruning.
     kept: usize,
 }
 
 impl Waits {
-    /// Somebody begins to look for it, and will know in `at_most`.
+    /// Records the start of an attempt to obtain `awaited`, which will finish within `timeout`.
     pub(super) fn begins(&mut self, what: Awaited, at_most: Duration) {
         let now = Instant::now();
-        // A program need not ever look at them.
+        // Prune here too, because the application may never request a snapshot.
         if self.lacks.len() >= 2 * self.kept.max(KEPT_MIN) {
             self.clear_old(now);
         }
@@ -76,7 +79,7 @@ impl Waits {
         lack.until = now + at_most;
     }
 
-    /// It was looked for and is not there.
+    /// Records that an attempt to obtain `awaited` failed with `error`.
     pub(super) fn lacks(&mut self, what: Awaited, why: &ClientError) {
         self.begins(what.clone(), Duration::ZERO);
         if let Some(lack) = self.lacks.get_mut(&what) {
@@ -84,7 +87,7 @@ impl Waits {
         }
     }
 
-    /// The attempt that has begun came to this.
+    /// Records the outcome of an attempt that `start_attempt` announced.
     pub(super) fn end<T>(&mut self, what: Awaited, outcome: &Result<T, ClientError>) {
         match outcome {
             Ok(_) => self.has(&what),
@@ -92,12 +95,12 @@ impl Waits {
         }
     }
 
-    /// It is there.
+    /// Removes the wait for `awaited`, which is now available.
     pub(super) fn has(&mut self, what: &Awaited) {
         self.lacks.remove(what);
     }
 
-    /// What is lacking now. What was missed once, and not looked for again, has been waited for no longer than that took.
+    /// Returns the current waits. A wait that was not retried counts only up to the end of its last attempt.
     pub(super) fn all(&mut self) -> Vec<Wait> {
         let now = Instant::now();
         self.clear_old(now);
@@ -129,7 +132,7 @@ mod tests {
         let mut waits = Waits::default();
         waits.lacks(group(), &ClientError::Closed);
         sleep(Duration::from_millis(5)).await;
-        assert_eq!(waits.all()[0].time, Duration::ZERO, "nobody has looked again");
+        assert_eq!(waits.all()[0].time, Duration::ZERO, "there was no second attempt");
         waits.lacks(group(), &ClientError::Closed);
         assert!(waits.all()[0].time >= Duration::from_millis(5));
         waits.has(&group());
@@ -142,7 +145,7 @@ mod tests {
         for number in 0..10 * KEPT_MIN {
             let what = Awaited::Coordinator(number.to_string());
             waits.lacks(what.clone(), &ClientError::Closed);
-            let lack = waits.lacks.get_mut(&what).expect("just put there");
+            let lack = waits.lacks.get_mut(&what).expect("the entry was just inserted");
             lack.until -= 2 * ASKED_MAX;
         }
         assert!(waits.lacks.len() <= 2 * KEPT_MIN, "{}", waits.lacks.len());
@@ -157,6 +160,6 @@ mod tests {
         assert!(all[0].time >= Duration::from_millis(5) && all[0].why == ClientError::TimedOut);
         let lack = waits.lacks.get_mut(&group()).expect("just put there");
         lack.until = lack.since - ASKED_MAX;
-        assert_eq!(waits.all(), [], "given up long ago");
+        assert_eq!(waits.all(), [], "the wait has expired");
     }
 }
