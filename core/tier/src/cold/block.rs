@@ -1,4 +1,5 @@
-//! A block in memory: its batches, and a sparse index that keeps searches under the machine's lock short.
+//! A cached block of record batches, with a sparse index that keeps searches under the lock of `ColdReads`
+//! short.
 
 use super::{Batches, Wanted};
 use crate::piece::Block;
@@ -11,22 +12,23 @@ use highwater_core::time::Timestamp;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The index has an entry for every so many bytes.
+/// The minimum distance in bytes between two entries of a block's sparse index.
 const MARK_DISTANCE_BYTES: usize = 4096;
 
-/// Whoever has a clone of it still uses a part of the cache's memory.
+/// A reference count on the memory of a cache entry. The memory counts against the limit while any clone
+/// exists.
 pub(super) type Lease = Arc<()>;
 
-/// A batch at which a search can begin.
+/// An entry of a block's sparse index. It locates a batch at which a search can start.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     position: usize,
     base_offset: Offset,
-    /// The largest timestamp of the batches up to the next mark.
+    /// The largest timestamp of the batches from this index entry up to the next.
     max_timestamp: Timestamp,
 }
 
-/// A block whose checksum and batches were checked.
+/// A block of record batches whose checksum and batch headers have been validated.
 #[derive(Debug)]
 pub(super) struct CheckedBlock {
     bytes: Bytes,
@@ -34,7 +36,7 @@ pub(super) struct CheckedBlock {
     aborted: Vec<Aborted>,
 }
 
-/// Batches in an answer.
+/// A slice of a cached block that is handed to a reader. Its lease keeps the block's memory accounted for.
 struct Leased {
     bytes: Bytes,
     _lease: Lease,
@@ -47,13 +49,14 @@ impl AsRef<[u8]> for Leased {
 }
 
 impl CheckedBlock {
-    /// Checks bytes from the store against the footer's entry.
+    /// Validates `bytes` from the store against the block's entry in the chunk footer, and indexes the batches.
     pub(super) fn new(bytes: Bytes, block: &Block, aborted: Vec<Aborted>) -> Result<Self, FormatError> {
         block.check(&bytes)?;
         Self::of_intact(bytes, block.first..block.end, aborted)
     }
 
-    /// The same for bytes whose checksums hold, and whose batches have these offsets.
+    /// Builds a block from bytes whose checksums have already been verified. Fails unless the batches are well
+    /// formed, in order and within `offsets`, and end at `offsets.end`.
     pub(super) fn of_intact(
         bytes: Bytes,
         offsets: Range<Offset>,
@@ -84,7 +87,7 @@ impl CheckedBlock {
         Ok(Self { bytes, marks, aborted })
     }
 
-    /// The batches from a position on, each with its own position.
+    /// Iterates over the batch headers from byte `position` onwards, each with its byte position.
     fn batches(&self, mut position: usize) -> impl Iterator<Item = (usize, BatchHeader)> {
         std::iter::from_fn(move || {
             let header = BatchHeader::parse(&self.bytes[position..]).ok()?;
@@ -94,19 +97,20 @@ impl CheckedBlock {
         })
     }
 
-    /// The marks from the last one at or before `offset` on.
+    /// Returns the tail of the index, starting at the last entry whose base offset is at or before `offset`.
     fn marks_from(&self, offset: Offset) -> &[Mark] {
         &self.marks[self.marks.partition_point(|mark| mark.base_offset <= offset).saturating_sub(1)..]
     }
 
-    /// The first batch that has a record at or behind `from`, and a timestamp of at least `time`.
+    /// Returns the byte position and header of the first batch that has a record at or after `from` and a
+    /// timestamp of at least `time`.
     pub(super) fn find(&self, from: Offset, time: Timestamp) -> Option<(usize, BatchHeader)> {
         let mark = self.marks_from(from).iter().find(|mark| mark.max_timestamp >= time)?;
         self.batches(mark.position)
             .find(|(_, batch)| batch.next_offset() > from && batch.max_timestamp >= time)
     }
 
-    /// The largest timestamp of the batches that have a record at or behind `from`.
+    /// Returns the largest timestamp of the batches that have a record at or after `from`.
     pub(super) fn largest_time(&self, from: Offset) -> Option<Timestamp> {
         let (first, rest) = self.marks_from(from).split_first()?;
         let end = rest.first().map_or(self.bytes.len(), |mark| mark.position);
@@ -115,17 +119,18 @@ impl CheckedBlock {
         near.chain(rest.iter().map(|mark| mark.max_timestamp)).max()
     }
 
-    /// The header of the batch at a position that [`CheckedBlock::find`] has given.
+    /// Returns the header of the batch at `position`, which must come from [`CheckedBlock::find`].
     fn header_at(&self, position: usize) -> BatchHeader {
         BatchHeader::parse(&self.bytes[position..]).expect("every header of the block was checked")
     }
 
-    /// The one batch at a position.
+    /// Returns the single batch at byte `position`, tied to `lease`.
     pub(super) fn batch(&self, position: usize, lease: &Lease) -> Bytes {
         self.lend(position..position + self.header_at(position).size_bytes(), lease)
     }
 
-    /// What a reader gets from the batch at `position` on, and whether that reaches the end of the block.
+    /// Returns the batches from byte `position` onwards that `range` allows, and whether they reach the end of
+    /// the block.
     pub(super) fn read(&self, position: usize, wanted: &Wanted, lease: &Lease) -> (Batches, bool) {
         let first = self.header_at(position);
         let fits = first.size_bytes() <= wanted.limit.bytes_max || wanted.limit.at_least_one_batch;
@@ -136,7 +141,8 @@ impl CheckedBlock {
         let until =
             Offset(first.base_offset.max(wanted.offset).0.saturating_add(offsets_max)).min(wanted.until);
         let end_max = position.saturating_add(wanted.limit.bytes_max.max(first.size_bytes()));
-        // All batches before the last such mark are taken. Its own batch may be too long, so the walk begins one mark earlier.
+        // All batches before the last index entry in range are included. The batch at that entry may be too
+        // large, so the scan starts one entry earlier.
         let taken = self.marks.partition_point(|mark| mark.position < end_max && mark.base_offset < until);
         let skipped = self.marks[taken.saturating_sub(2)].position.max(position);
         let is_taken = |(at, batch): &(usize, BatchHeader)| {
@@ -158,7 +164,8 @@ impl CheckedBlock {
         later.iter().filter(|aborted| aborted.first_offset < until).copied().collect()
     }
 
-    /// The store's client may share its buffers, so their own count of references says nothing: the lease does.
+    /// Returns a slice of the block that holds a clone of `lease`. The store client may share its buffers, so
+    /// their own reference count does not show whether the block is in use.
     fn lend(&self, range: Range<usize>, lease: &Lease) -> Bytes {
         Bytes::from_owner(Leased { bytes: self.bytes.slice(range), _lease: lease.clone() })
     }

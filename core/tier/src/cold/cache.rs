@@ -1,4 +1,8 @@
-//! The lists, pages, footers and blocks in memory, and what has to go when another one needs room.
+//! The cache of manifests, manifest pages, chunk footers and blocks for cold reads, with its memory accounting
+//! and eviction policy.
+//!
+//! An entry is reserved when its request is sent, and filled when the response arrives. Manifests, pages and
+//! footers are called index entries, because they locate blocks.
 
 use super::ReaderId;
 use super::block::Lease;
@@ -9,22 +13,28 @@ use highwater_core::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A block that was read in part stays for this long, because its reader is about to come for the rest.
+/// How long a partially read block is protected from eviction, because its reader is expected to fetch the rest
+/// soon.
 const NEXT_READ_WITHIN: Duration = Duration::from_millis(500);
-/// But after this time in memory, a slow reader no longer keeps others waiting.
+/// The time after loading at which a partially read block loses its protection from eviction, so that a slow
+/// reader cannot block others.
 const BLOCK_KEPT_MAX: Duration = Duration::from_secs(5);
-/// A block that nobody has used for so long is given back.
+/// A block that has not been used for this long is evicted.
 const BLOCK_IDLE_MAX: Duration = Duration::from_secs(30);
-/// The same for what leads to blocks. It is small, and is to last from one scrape of the metrics to the next.
+/// A manifest, manifest page or footer that has not been used for this long is evicted. These entries are
+/// small, and should survive from one metrics scrape to the next.
 const INDEX_IDLE_MAX: Duration = Duration::from_secs(150);
-/// Blocks do not drive out what leads to them while that takes up less than one in so many bytes.
+/// Manifests, manifest pages and footers are not evicted in favour of blocks while they use at most the memory
+/// limit divided by this number.
 const INDEX_SHARE: usize = 8;
 
-/// A part of a partition's tree, by the offsets that it stands for.
+/// Identifies a node of a partition's tree (manifest, manifest page, chunk footer or block) by its level and
+/// the offset range that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) partition: TopicPartition,
-    /// [`Key::BLOCK`], [`Key::FOOTER`], pages above them, and [`Key::LIST`].
+    /// The level in the tree, in ascending order: [`CacheKey::BLOCK`], [`CacheKey::FOOTER`], one level for each
+    /// height of manifest page, and [`CacheKey::MANIFEST`].
     pub(super) level: u16,
     pub(super) end: Offset,
     pub(super) start: Offset,
@@ -35,34 +45,36 @@ impl Key {
     pub(super) const FOOTER: u16 = 1;
     pub(super) const LIST: u16 = u16::MAX;
 
-    /// It sorts before all keys of this level that end at or behind `end`.
+    /// Returns a key that sorts before all keys of this partition and level that end at or after `end`.
     pub(super) const fn first(partition: TopicPartition, level: u16, end: Offset) -> Self {
         Self { partition, level, end, start: Offset(i64::MIN) }
     }
 }
 
-/// The order in which parts leave the cache.
+/// The eviction priority of a cache entry. Entries with an earlier variant are evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
-    /// A block that was read to its end.
+    /// A block that has been read to its end.
     Consumed,
-    /// Any other block.
+    /// A block that has not been read to its end.
     Unconsumed,
-    /// A list, a page or a footer.
+    /// A manifest, a manifest page or a chunk footer.
     Index,
 }
 
-/// A part that is in memory, or on its way there.
+/// A manifest, manifest page, chunk footer or block that is cached, or whose request is in flight.
 #[derive(Debug)]
 pub(super) struct Part {
-    /// `None` while it is on its way.
+    /// The decoded data, or `None` while the request is in flight.
     pub(super) content: Option<Content>,
     pub(super) lease: Lease,
-    /// It was asked for before a reader needed it.
+    /// Whether the entry was requested by read-ahead, before any reader needed it.
     pub(super) is_read_ahead: bool,
-    /// The reads that it has answered, and whose readers have not come back yet.
+    /// The number of completed reads that refer to this block and whose readers have not collected the result
+    /// yet. A pinned block is not evicted.
     pub(super) pins: usize,
-    /// The client for which a block was loaded, until that has read it.
+    /// The client that this block is charged to: the one for which it was loaded, until the block is consumed
+    /// or released.
     pub(super) holder: Option<ReaderId>,
     pub(super) bytes: usize,
     rank: Rank,
@@ -77,19 +89,20 @@ impl Part {
     }
 }
 
-/// See the [module](self).
+/// The cache of manifests, manifest pages, footers and blocks, with the memory that each reader holds. See the
+/// [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     parts: SortedMap<Key, Part>,
-    /// The parts that are loaded, in the order in which they leave.
+    /// The loaded entries, in the order in which they are evicted.
     order: SortedSet<(Rank, Instant, Key)>,
-    /// Parts that were removed while a request or an answer still had them, with their sizes.
+    /// The leases and sizes of removed entries that a request or a response still references.
     lent: Vec<(Lease, usize)>,
-    /// The size of all that.
+    /// The total size of `entries` and `removed_in_use`, which counts against the memory limit.
     bytes: usize,
-    /// The size of the parts that are no blocks.
+    /// The total size of the index entries: manifests, manifest pages and footers.
     index_bytes: usize,
-    /// The blocks that each reader holds, and their size.
+    /// For each reader, the keys and the total size of the blocks that are charged to it.
     held: SortedMap<ReaderId, (SortedSet<Key>, usize)>,
 }
 
@@ -110,7 +123,8 @@ impl Cache {
         self.parts.get_mut(key)
     }
 
-    /// The lowest loaded part that stands for an offset. A walk begins there, so it needs none of the parts above.
+    /// Returns the key of the loaded entry at the lowest level that covers `offset`. A walk starts there, so it
+    /// needs no entry of a higher level.
     pub(super) fn lowest(&self, partition: TopicPartition, offset: Offset) -> Option<Key> {
         let mut level = Key::BLOCK;
         loop {
@@ -128,13 +142,14 @@ impl Cache {
         }
     }
 
-    /// The parts of a partition from a level on.
+    /// Returns the keys of the partition's entries at `level` and above.
     pub(super) fn keys_from(&self, partition: TopicPartition, level: u16) -> Vec<Key> {
         let keys = self.parts.range(Key::first(partition, level, Offset(i64::MIN))..).map(|(key, _)| *key);
         keys.take_while(|key| key.partition == partition).collect()
     }
 
-    /// Sets memory aside for a part that is about to be asked for. [`Cache::make_room`] comes first.
+    /// Reserves memory for an entry that is about to be requested, and returns its lease. Call
+    /// [`ColdReadCache::evict_to_fit`] first.
     pub(super) fn reserve(
         &mut self,
         now: Instant,
@@ -167,16 +182,17 @@ impl Cache {
             self.index_bytes += bytes;
         }
         let before = self.parts.insert(key, part);
-        assert!(before.is_none(), "a part is asked for once");
+        assert!(before.is_none(), "a cache entry is reserved only once");
         lease
     }
 
-    /// The size of the blocks that a reader holds.
+    /// Returns the total size of the blocks that are charged to `reader`.
     pub(super) fn held_by(&self, reader: ReaderId) -> usize {
         self.held.get(&reader).map_or(0, |(_, bytes)| *bytes)
     }
 
-    /// The loaded blocks of a reader that `is_unwanted` picks, by their keys and last uses, belong to nobody from now on.
+    /// Stops charging `reader` for each loaded block that `should_release` selects by its key and time of last
+    /// use. The blocks stay cached.
     pub(super) fn release(&mut self, reader: ReaderId, is_unwanted: impl Fn(&Key, Instant) -> bool) {
         let Some((keys, _)) = self.held.get(&reader) else { return };
         let is_released =
@@ -189,7 +205,7 @@ impl Cache {
     fn take_from_holder(&mut self, key: Key) {
         let Some(part) = self.parts.get_mut(&key) else { return };
         let Some(holder) = part.holder.take() else { return };
-        let (keys, held) = self.held.get_mut(&holder).expect("a holder has its blocks");
+        let (keys, held) = self.held.get_mut(&holder).expect("the holder of a block is tracked");
         keys.remove(&key);
         *held -= part.bytes;
         if keys.is_empty() {
@@ -197,9 +213,10 @@ impl Cache {
         }
     }
 
-    /// A reserved part has arrived. If it is larger than was guessed, the caller has to make room.
+    /// Stores the content of a reserved entry. If the content is larger than the reservation, the caller must
+    /// evict other entries.
     pub(super) fn fill(&mut self, now: Instant, key: Key, content: Content) {
-        let part = self.parts.get_mut(&key).expect("the part was reserved");
+        let part = self.parts.get_mut(&key).expect("the entry was reserved");
         if let Some(bytes) = content.bytes() {
             self.bytes = self.bytes - part.bytes + bytes;
             self.index_bytes = self.index_bytes - part.bytes + bytes;
@@ -211,14 +228,15 @@ impl Cache {
         self.order.insert((part.rank, now, key));
     }
 
-    /// A loaded part was used.
+    /// Records a use of a loaded entry, which postpones its eviction.
     pub(super) fn touch(&mut self, now: Instant, key: Key) {
         if let Some(rank) = self.parts.get(&key).map(|part| part.rank) {
             self.place(now, key, rank);
         }
     }
 
-    /// A reader has got batches of a block.
+    /// Records that a reader received batches from a block. A consumed block becomes evictable; a partially
+    /// read block is briefly protected.
     pub(super) fn note_read(&mut self, now: Instant, key: Key, is_consumed: bool) {
         if is_consumed {
             self.take_from_holder(key);
@@ -228,17 +246,18 @@ impl Cache {
             if is_consumed { now } else { (now + NEXT_READ_WITHIN).min(part.loaded_at + BLOCK_KEPT_MAX) };
     }
 
+    /// Moves a loaded entry to the end of the eviction order within `rank`.
     fn place(&mut self, now: Instant, key: Key, rank: Rank) -> &mut Part {
-        let part = self.parts.get_mut(&key).expect("only a part that is there is used");
+        let part = self.parts.get_mut(&key).expect("a used entry is in the cache");
         let was_listed = self.order.remove(&(part.rank, part.used_at, key));
-        assert!(was_listed, "only a loaded part is used");
+        assert!(was_listed, "a used entry is loaded");
         part.rank = rank;
         part.used_at = now;
         self.order.insert((rank, now, key));
         part
     }
 
-    /// Takes a part out. Its memory counts for as long as somebody has it.
+    /// Removes an entry. Its memory counts against the limit until all clones of its lease are dropped.
     pub(super) fn remove(&mut self, key: Key) {
         self.take_from_holder(key);
         let Some(part) = self.parts.remove(&key) else { return };
@@ -263,9 +282,11 @@ impl Cache {
         });
     }
 
-    /// Removes parts up to a rank until so many more bytes fit into `limit`. Whether they do.
+    /// Evicts entries up to `rank_max` until `bytes` more bytes fit within `limit`, and returns whether they
+    /// fit.
     ///
-    /// A `reader` that holds blocks takes none from another that would then have less.
+    /// If `reader` holds blocks, it does not evict a block of a reader that holds no more than `reader` would
+    /// hold afterwards.
     pub(super) fn make_room(
         &mut self,
         now: Instant,
@@ -288,7 +309,8 @@ impl Cache {
             }
             let part = &self.parts[&key];
             if rank == Rank::Index {
-                // A block that is in use will make room soon. Without the index, each block would cost three requests.
+                // A block that is in use will free its memory soon. Without the index entries, each block would
+                // cost three requests.
                 let is_worth_waiting =
                     left > index_left && index_left <= limit / INDEX_SHARE && left <= limit;
                 if is_worth_waiting {
@@ -307,7 +329,7 @@ impl Cache {
         self.bytes <= bytes_max
     }
 
-    /// Gives back what nobody has used for long.
+    /// Evicts the entries that have been idle for too long.
     pub(super) fn remove_idle(&mut self, now: Instant) {
         self.take_back_lent();
         let is_idle = |&&(rank, used_at, key): &&(Rank, Instant, Key)| {
@@ -320,12 +342,13 @@ impl Cache {
         }
     }
 
-    /// How many parts take up memory.
+    /// Returns the number of entries that occupy memory, including removed entries that are still referenced.
     pub(super) fn count(&self) -> usize {
         self.parts.values().filter(|part| part.bytes > 0).count() + self.lent.len()
     }
 
-    /// Panics if the sums or the order contradict the parts. `pins` says how many reads each part has answered.
+    /// Panics if the byte totals or the eviction order are inconsistent with the entries. `pins` holds the
+    /// expected pin count of each entry.
     pub(super) fn assert_invariants(&self, pins: &SortedMap<Key, usize>) {
         let lent: usize = self.lent.iter().map(|(_, bytes)| bytes).sum();
         assert_eq!(
@@ -337,7 +360,7 @@ impl Cache {
         assert_eq!(self.index_bytes, index.map(|part| part.bytes).sum::<usize>(), "the index is counted");
         for (key, part) in self.parts.iter() {
             let is_listed = self.order.contains(&(part.rank, part.used_at, *key));
-            assert_eq!(is_listed, part.content.is_some(), "{key:?} can leave once it is loaded");
+            assert_eq!(is_listed, part.content.is_some(), "{key:?} is in the eviction order exactly if it is loaded");
             assert_eq!(part.pins, pins.get(key).copied().unwrap_or(0), "{key:?} is pinned by its reads");
         }
         for (reader, (keys, bytes)) in self.held.iter() {
@@ -348,9 +371,9 @@ impl Cache {
             assert_eq!(
                 *bytes,
                 keys.iter().map(|key| self.parts[key].bytes).sum::<usize>(),
-                "they are counted"
+                "a reader's total matches its blocks"
             );
         }
-        assert!(pins.keys().all(|key| self.parts.contains_key(key)), "a block stays for its readers");
+        assert!(pins.keys().all(|key| self.parts.contains_key(key)), "a pinned block stays cached");
     }
 }

@@ -1,4 +1,5 @@
-//! One request to the store, and the check of its answer, which needs no lock.
+//! A GET request of a cold read, and the validation and decoding of its response, which the host runs without
+//! holding a lock.
 
 use super::block::{CheckedBlock, Lease};
 use super::cache::Key;
@@ -12,18 +13,19 @@ use highwater_core::replica::Aborted;
 use highwater_core::tier::{ObjectId, Pointer};
 use std::ops::Range;
 
-/// Nothing tells the size of a list or a page before it is read. Most are smaller than this.
+/// The memory to reserve for a manifest or manifest page, whose size is unknown until it is read. Most are
+/// smaller.
 const LIST_BYTES_GUESS: usize = 16 << 10;
 
-/// What is to be read, with all that its check needs.
+/// The object or byte range that a GET request reads, with the data needed to validate the response.
 #[derive(Clone, Debug)]
 pub(super) enum Source {
     List(ObjectId, Pointer),
     Page(Entry),
     Footer(Entry),
-    /// A piece that is read whole, and kept as one block.
+    /// A chunk that is read entirely with one request and cached as a single block.
     SmallPiece(Entry),
-    /// A block of this piece, and the aborted transactions that touch it.
+    /// A block of the chunk with this id, and the aborted transactions that overlap the block.
     Block(ObjectId, Block, Vec<Aborted>),
 }
 
@@ -35,7 +37,8 @@ impl Source {
         }
     }
 
-    /// The memory to set aside for it, of a limit of `memory_bytes`.
+    /// Returns the number of bytes to reserve for the response. `memory_bytes` is the memory limit, which caps
+    /// the reservations for manifests, pages and footers.
     pub(super) fn bytes(&self, memory_bytes: usize) -> usize {
         match self {
             Self::List(..) | Self::Page(_) => LIST_BYTES_GUESS.min(memory_bytes / 8),
@@ -48,18 +51,18 @@ impl Source {
     }
 }
 
-/// What the cache keeps of an answer.
+/// The decoded form of a store response, as the cache stores it.
 #[derive(Debug)]
 pub(super) enum Content {
-    /// Of a list or a page.
+    /// The entries of a manifest or manifest page.
     Entries(Vec<Entry>),
-    /// Of this piece.
+    /// The footer of the chunk with this id.
     Footer(ObjectId, Footer),
     Block(CheckedBlock),
 }
 
 impl Content {
-    /// Its size, unless that is what was set aside for it.
+    /// Returns the size of the decoded content, or `None` for a block, whose reservation is already exact.
     pub(super) fn bytes(&self) -> Option<usize> {
         match self {
             Self::Entries(entries) => Some(size_of_val(&entries[..])),
@@ -71,7 +74,7 @@ impl Content {
     }
 }
 
-/// Why an answer is of no use.
+/// The reason why a GET request produced no usable data.
 #[derive(Debug)]
 pub(super) enum Failure {
     Unavailable,
@@ -79,7 +82,7 @@ pub(super) enum Failure {
     Damaged(FormatError),
 }
 
-/// A request to the store.
+/// A GET request that the host sends to the object store for a cold read.
 #[derive(Debug)]
 pub struct Get {
     pub(super) key: Key,
@@ -87,7 +90,8 @@ pub struct Get {
     pub(super) lease: Lease,
 }
 
-/// The checked answer to a request, for [`ColdReads::loaded`](super::ColdReads::loaded).
+/// The validated and decoded result of a GET request, which the host passes to
+/// [`ColdReads::handle_response`](super::ColdReads::handle_response).
 #[derive(Debug)]
 pub struct Loaded {
     pub(super) key: Key,
@@ -98,7 +102,7 @@ pub struct Loaded {
 }
 
 impl Get {
-    /// The object to read.
+    /// Returns the name of the object to read.
     pub const fn object(&self) -> ObjectName {
         let kind = match self.source {
             Source::List(..) => ObjectKind::List,
@@ -108,7 +112,7 @@ impl Get {
         ObjectName { partition: self.key.partition, id: self.source.id(), kind }
     }
 
-    /// The part of it; `None` for all.
+    /// Returns the byte range to read, or `None` for the entire object.
     pub const fn range(&self) -> Option<Range<u64>> {
         match &self.source {
             Source::List(..) | Source::Page(_) => None,
@@ -118,7 +122,8 @@ impl Get {
         }
     }
 
-    /// Checks and decodes the store's answer. That takes time for every byte.
+    /// Validates and decodes the store's response. The cost is linear in its size, so call this without holding
+    /// a lock.
     pub fn check(self, answer: Result<Bytes, StoreError>) -> Loaded {
         let object = self.object();
         let read_bytes = answer.as_ref().map_or(0, Bytes::len);
@@ -144,7 +149,7 @@ fn decode(source: Source, bytes: Bytes) -> Result<Content, FormatError> {
 fn small_piece(entry: &Entry, object: &Bytes) -> Result<CheckedBlock, FormatError> {
     let batch_bytes = usize::try_from(entry.bytes).unwrap_or(usize::MAX);
     let (batches, footer) = object.split_at_checked(batch_bytes).ok_or(FormatError::Checksum)?;
-    // The footer checks that its blocks add up to the entry's size, which is not 0.
+    // Decoding the footer verifies that its blocks add up to the entry's size, which is not 0.
     let footer = Footer::decode(footer, entry)?;
     for block in &footer.blocks {
         block.check(&batches[block.position as usize..][..block.bytes as usize])?;

@@ -1,27 +1,32 @@
-//! Reads of records that only the store has: one machine for all partitions and readers of a node.
+//! Cold reads: reads of records that are in the object store but not on the local disk. One state machine,
+//! [`ColdReads`], serves all partitions and readers of a node.
 //!
-//! ```text
-//!  read ──▶ the cache has the block ──▶ batches
-//!    └────▶ it has not ──▶ "later" ──▶ queue ──▶ Get: list, pages, footer, block ──▶ Answered ──▶ the reader reads again
-//! ```
+//! On a cache hit, a read returns its batches at once. On a miss, it returns [`ColdReadError::Pending`] and
+//! queues GET requests for the manifest, manifest pages, chunk footer and block, as needed. When the block is
+//! loaded, the machine emits [`ColdReadEffect::ReadsCompleted`], and the reader retries.
 //!
-//! The host's part:
+//! The host must do the following:
 //!
-//! 1. Where [`Replica::cold_pointer`] has a pointer, it takes [`ColdLog::of`] the replica, and calls [`ColdReads::fetch`],
-//!    [`ColdReads::read`] or a [`TimeSearch`].
-//! 2. After "later" it sets a watch (`Input::WatchStore`) and then asks [`ColdReads::is_waiting`]. If the read no longer waits,
-//!    the answer has overtaken the watch, and the host gives the replica `Input::StoreAnswered` itself.
-//! 3. After each call it carries out [`ColdReads::take_effects`], and arms [`ColdReads::next_timeout`].
-//! 4. It calls [`ColdReads::forget`] when a replica goes, or its pointer is no longer a tiered one.
+//! 1. If [`Replica::cold_pointer`] returns a pointer, build a log with [`ColdLog::from_replica`] and call
+//!    [`ColdReads::fetch`], [`ColdReads::read`] or a method of [`TimeSearch`].
+//! 2. If the read is pending, register a watch (`Input::WatchStore`) and then call [`ColdReads::is_waiting`].
+//!    If the read no longer waits, it completed before the watch was registered, and the host itself must pass
+//!    `Input::StoreAnswered` to the replica.
+//! 3. After each call, execute the effects from [`ColdReads::take_effects`] and set a timer for
+//!    [`ColdReads::next_timeout`].
+//! 4. Call [`ColdReads::remove_partition`] when a replica is removed or its pointer is no longer a tiered
+//!    pointer.
 //!
-//! What always holds:
+//! Invariants:
 //!
-//! - One limit covers blocks on their way, in the cache and in answers. Only a block that is larger than the limit exceeds it,
-//!   and that one is alone in memory.
-//! - The reads of one reader get memory in the order in which they began, and the reader that holds least goes first.
-//! - A block stays until its reader has had time to come back, and longer if no reader with less needs the room.
-//! - A read goes on when its fetch has ended. Those who want the same block share one request.
-//! - Objects never change, so the cache is ordered by offsets, and a new pointer costs no request.
+//! - One memory limit covers the blocks that are in flight, cached or referenced by responses. The only
+//!   exception is a block that is larger than the limit, which is then the only block in memory.
+//! - The reads of one reader receive memory in the order in which they started. The reader that holds the
+//!   fewest bytes is served first.
+//! - A block stays cached until its reader has had time to retry, and longer if no reader that holds fewer
+//!   bytes needs the memory.
+//! - A read continues after its fetch has ended. Reads that need the same block share one request.
+//! - Objects are immutable, so the cache is keyed by offsets, and a new manifest pointer causes no request.
 
 mod block;
 mod cache;
@@ -44,30 +49,33 @@ use highwater_core::replica::{Aborted, Isolation, Replica};
 use highwater_core::tier::Pointer;
 use highwater_core::time::Timestamp;
 
-/// What cold reads may cost.
+/// Limits on the memory, concurrency and bandwidth that cold reads may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColdSettings {
-    /// `highwater.tiering.read.memory.bytes`
+    /// The memory limit for all cold reads of the node (`highwater.tiering.read.memory.bytes`).
     pub memory_bytes: usize,
-    /// How many requests may be under way (`remote.log.reader.threads`).
+    /// The maximum number of GET requests in flight (`remote.log.reader.threads`).
     pub gets_max: usize,
-    /// `remote.log.manager.fetch.max.bytes.per.second`
+    /// The limit on the download rate (`remote.log.manager.fetch.max.bytes.per.second`); `None` means
+    /// unlimited.
     pub bytes_per_second: Option<u64>,
-    /// `highwater.tiering.block.bytes`. A piece that is no larger is read with one request.
+    /// The block size (`highwater.tiering.block.bytes`). A chunk of at most this size is read with a single
+    /// request.
     pub block_bytes: usize,
 }
 
-/// Who reads. Readers share the memory and the requests.
+/// Identifies a reader of cold records, so that memory and store requests can be divided fairly among readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReaderId {
-    /// The broker itself, for a search or a share group. Its blocks belong to nobody.
+    /// The broker itself, reading for a timestamp search or a share group. Its blocks are not charged to any
+    /// reader.
     Broker,
-    /// The fetches of one connection.
+    /// The fetch requests of the client connection with this id.
     Client(u64),
 }
 
 impl ColdSettings {
-    /// Those of a broker.
+    /// Extracts the cold read settings from a broker's tiering configuration.
     pub const fn of(config: &TieringConfig) -> Self {
         Self {
             memory_bytes: config.read_memory_bytes,
@@ -78,21 +86,21 @@ impl ColdSettings {
     }
 }
 
-/// The part of a replica's log that only the store has.
+/// The range of a replica's log that is in the object store but not on the local disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColdLog {
-    /// Whose log it is.
+    /// The partition to which the log belongs.
     pub partition: TopicPartition,
-    /// The way to its pieces.
+    /// The pointer to the manifest that lists the log's chunks.
     pub pointer: Pointer,
-    /// The start of the log.
+    /// The log start offset.
     pub start: Offset,
-    /// The first offset on the disk.
+    /// The exclusive end of the cold range, which is the first offset on the local disk.
     pub end: Offset,
 }
 
 impl ColdLog {
-    /// `None` if the replica has its whole log on the disk.
+    /// Returns the cold range of the replica's log, or `None` if the entire log is on the local disk.
     pub fn of(replica: &Replica) -> Option<Self> {
         let start = replica.log_start();
         let pointer = replica.cold_pointer(start)?;
@@ -100,22 +108,24 @@ impl ColdLog {
     }
 }
 
-/// What a read looks for. Readers with the same goal in a partition share one read.
+/// The batch or timestamp that a cold read searches for. Readers with the same goal in the same partition share
+/// one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Goal {
-    /// The batch with this offset, or the next one.
+    /// Find the batch that contains this offset or, if no batch does, the next batch.
     Offset(Offset),
-    /// The first batch from this offset on that has this timestamp or a later one.
+    /// Find the first batch at or after this offset that has a timestamp of at least the given one.
     Time(Offset, Timestamp),
-    /// The largest timestamp from the first offset up to the second, which is the end of the cold log. Records behind that
-    /// may count, too.
+    /// Find the largest timestamp between the first offset and the second, which is the end of the cold log.
+    /// Records after the second offset may be included.
     LargestTime(Offset, Offset),
-    /// When the record at this offset was written at the latest. No piece is read for that.
+    /// Find an upper bound for the time at which the record at this offset was written. This goal never
+    /// downloads a chunk.
     WrittenAt(Offset),
 }
 
 impl Goal {
-    /// Where the read begins.
+    /// Returns the offset at which the search starts.
     const fn offset(self) -> Offset {
         let (Self::Offset(offset)
         | Self::Time(offset, _)
@@ -125,84 +135,89 @@ impl Goal {
     }
 }
 
-/// The batches that a reader wants. They all come from one block.
+/// The offset range and size limit of a cold read. A read returns batches from a single block only.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
-    /// The first batch has this offset, or is the next one.
+    /// The start offset. The read starts at the batch that contains it or, if no batch does, at the next batch.
     pub offset: Offset,
-    /// No batch begins at or behind this offset.
+    /// The exclusive upper bound on the base offsets of the returned batches.
     pub until: Offset,
-    /// The reader has no use for batches beyond so many offsets.
+    /// The maximum number of offsets that the reader needs. Batches that start beyond that many offsets are
+    /// omitted.
     pub offsets_max: usize,
-    /// Whether it needs the aborted transactions.
+    /// The reader's isolation level, which determines whether aborted transactions are returned.
     pub isolation: Isolation,
-    /// How many bytes it takes.
+    /// The limit on the number of bytes returned.
     pub limit: ReadLimit,
 }
 
-/// Whole batches from the store.
+/// The result of a cold read: complete record batches from one block.
 #[derive(Clone, Debug, Default)]
 pub struct Batches {
-    /// A part of their block, which counts against the limit of memory until the last clone of this is dropped.
+    /// The batches, as a slice of their block. The block counts against the memory limit until the last clone
+    /// of this slice is dropped.
     pub bytes: Bytes,
-    /// The size of that block; 0 if there are no batches.
+    /// The size of the block that contains the batches; 0 if there are no batches.
     pub block_bytes: usize,
-    /// The transactions in them that a reader of committed records has to skip.
+    /// The aborted transactions that overlap the batches, which a `read_committed` consumer must skip.
     pub aborted: Vec<Aborted>,
 }
 
-/// Why a read has no answer.
+/// The reason why a cold read returned no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unread {
-    /// The store is being asked. [`Effect::Answered`] follows.
+    /// The read is waiting for the object store. Retry after [`ColdReadEffect::ReadsCompleted`].
     Later(Goal),
-    /// The store fails.
+    /// The read cannot be served now, typically because a request to the object store failed.
     Unavailable,
-    /// An object is damaged or missing. Somebody may put it back, so it is tried again later.
+    /// An object is damaged or missing. An operator may restore it, so it is requested again later.
     Damaged {
-        /// The next offset that does not depend on it.
+        /// The next offset that can be read without the damaged data.
         next: Offset,
     },
-    /// The records were lost before they were uploaded, and for good.
+    /// The records were permanently lost before they were uploaded.
     Lost {
-        /// The offset behind them.
+        /// The first offset after the lost records.
         next: Offset,
     },
 }
 
-/// What the host is to do.
+/// An action that [`ColdReads`] requests from its host.
 #[derive(Debug)]
 pub enum Effect {
-    /// Ask the store, call [`Get::check`] without any lock, and then [`ColdReads::loaded`]. Every request has to end so.
+    /// Send this request to the store, call [`ColdGetRequest::decode_response`] without holding a lock, and
+    /// pass the result to [`ColdReads::handle_response`]. The host must complete every request in this way,
+    /// even a failed one.
     Get(Get),
-    /// Reads of this partition no longer wait: give its replica `Input::StoreAnswered`.
+    /// Pending reads of this partition have stopped waiting. Pass `Input::StoreAnswered` to its replica.
     Answered(TopicPartition),
-    /// Tell the operator. It comes once for each damage.
+    /// Report damaged data to the operator. Emitted once for each damaged range.
     Damaged(Damage),
 }
 
-/// A part of the store that could not be read several times in a row, although the store answered.
+/// Describes stored data that was corrupt or missing in several consecutive attempts to read it, although the
+/// store responded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     pub object: ObjectName,
     /// The first offset that cannot be read.
     pub first: Offset,
-    /// The next one that does not depend on it.
+    /// The next offset that can be read without the damaged data.
     pub next: Offset,
-    /// What is wrong with it.
+    /// A description of the damage, for the operator.
     pub cause: String,
 }
 
-/// What an operator sees of cold reads.
+/// Statistics of a node's cold reads, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ColdFigures {
-    /// The memory in use.
+    /// The bytes of memory that cold reads currently use.
     pub memory_bytes: usize,
-    /// The bytes that were read from the store so far.
+    /// The total number of bytes read from the store.
     pub read_bytes: u64,
-    /// The reads that wait for the store or for memory.
+    /// The number of reads that are waiting for the store or for memory.
     pub waiting_reads: usize,
-    /// The objects that were found damaged or missing so far.
+    /// The total number of objects that were found to be damaged or missing.
     pub damaged_objects: u64,
 }
 

@@ -1,7 +1,8 @@
-//! Whose turn it is at the store: each reader has a queue of its own, and a share of the memory.
+//! Schedules store requests fairly among readers: each reader has its own queue and a share of the memory.
 //!
-//! A consumer of many partitions asks for a block of each. If all were loaded, they would drive each other out before a slow
-//! consumer came back for them. So a block belongs to its reader until that has read it, and a reader that has its share waits.
+//! A consumer of many partitions requests a block of each. If all were loaded at once, they would evict each
+//! other before a slow consumer fetched them. A block is therefore charged to its reader until that reader has
+//! consumed it, and a reader that has used up its share waits.
 
 use super::ReaderId;
 use super::cache::{Cache, Key};
@@ -10,34 +11,37 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// The blocks of one reader take up one in so many bytes of the memory at most.
+/// The blocks of one reader may use at most the memory limit divided by this number.
 const MEMORY_SHARE: usize = 4;
 
-/// A reader that has not come for a block in this time is busy, or gone. One that asks for so long in vain wants other blocks.
+/// A reader that has a block ready but has not read for this long counts as busy or disconnected, and its queue
+/// is paused. A reader whose queue has been stalled for this long loses the blocks that it has not used in that
+/// time.
 pub(super) const AWAY_AFTER: Duration = Duration::from_secs(1);
 
-/// A place in a reader's queue.
+/// A position in a reader's request queue. Lower numbers are served first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ticket {
     pub(super) reader: ReaderId,
     pub(super) number: u64,
 }
 
+/// One reader's queued store requests and recent activity.
 #[derive(Debug, Default)]
 struct Reader {
     queue: SortedMap<(u64, Key), Source>,
     asked_at: Instant,
-    /// When it last asked before the present first part of its queue became the first.
+    /// The value of `last_read_at` when the current head of the queue became the head.
     waits_since: Instant,
-    /// Whether a block has arrived for it since it last asked.
+    /// Whether a block has been loaded for this reader since its last read attempt.
     has_news: bool,
 }
 
-/// See the [module](self).
+/// The request queues of all readers, from which it selects the next store request. See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Readers(SortedMap<ReaderId, Reader>);
 
-/// The bytes that one reader may hold, of a limit of `memory_bytes`.
+/// Returns the number of bytes that one reader may hold under a total limit of `memory_bytes`.
 pub(super) const fn share(memory_bytes: usize) -> usize {
     memory_bytes / MEMORY_SHARE
 }
@@ -78,7 +82,8 @@ impl Readers {
         self.0.get(&id).is_some_and(|reader| !reader.queue.is_empty())
     }
 
-    /// The first part in a reader's queue and its size, unless the reader is away or has its share.
+    /// Returns the ticket, key and size of the first request in a reader's queue. Returns `None` if the queue
+    /// is empty, the reader is idle, or the request would exceed the reader's memory share.
     pub(super) fn due(
         &self,
         now: Instant,
@@ -94,13 +99,15 @@ impl Readers {
         (!is_away && !has_share).then_some((Ticket { reader: id, number }, key, bytes))
     }
 
-    /// What is asked for next: a part of the reader that holds least, and among equals the oldest.
+    /// Selects the next request to send: the eligible one whose reader holds the fewest bytes and, among
+    /// equals, the oldest.
     pub(super) fn next(&self, now: Instant, cache: &Cache, limit: usize) -> Option<(Ticket, Key, usize)> {
         let due = self.0.keys().filter_map(|id| self.due(now, *id, cache, limit));
         due.min_by_key(|(ticket, ..)| (cache.held_by(ticket.reader), ticket.number))
     }
 
-    /// Takes the blocks away that keep a reader from what it asks for now, and forgets the readers that have nothing.
+    /// Releases the unused blocks that stall a reader's queue by filling its share, and removes the readers
+    /// that have neither queued requests nor blocks.
     pub(super) fn tidy(&mut self, cache: &mut Cache) {
         self.0.retain(|id, reader| {
             if !reader.queue.is_empty() && reader.asked_at.since(reader.waits_since) >= AWAY_AFTER {

@@ -1,4 +1,5 @@
-//! The machine: the reads that wait, the order in which they get memory and requests, and what a failure means.
+//! The state machine for cold reads. It tracks pending reads, assigns memory and store requests to them, and
+//! handles failed requests.
 
 use super::cache::{Cache, Key, Rank};
 use super::get::{Content, Failure, Get, Loaded, Source};
@@ -19,64 +20,78 @@ use highwater_core::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An answer waits this long for its reader. A failure is repeated for as long, so that clients do not hammer the store.
+/// How long the result of a read is retained for its reader. An error is returned again for the same period, so
+/// that clients do not overload the store.
 const ANSWER_KEPT: Duration = Duration::from_secs(1);
-/// A read that nobody has asked for in this time is given up.
+/// A pending read that no reader has retried for this long is cancelled.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// Clients choose their goals, so the reads that are remembered have a bound.
+/// The maximum number of tracked reads. Clients choose the goals, so the number needs a bound.
 const READS_MAX: usize = 50_000;
-/// A part is damaged once it was wrong or missing so often in a row.
+/// The number of consecutive corrupt or missing responses after which the requested data counts as damaged.
 const ATTEMPTS_MAX: u32 = 4;
-/// Then it is asked for again after this time.
+/// The delay before data that counts as damaged is requested again.
 const DAMAGE_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// Damage that nobody has met for so long is forgotten.
+/// The failure history of stored data is dropped when no request for the data has failed for this long.
 const DAMAGE_KEPT: Duration = Duration::from_secs(600);
-/// So many blocks are asked for ahead of a reader that is known to go on. One request alone is much slower than a download.
+/// The minimum number of blocks to read ahead for a sequential reader. Serial requests are much slower than
+/// parallel downloads.
 const READ_AHEAD_BLOCKS: usize = 3;
-/// It asks for more of them until they amount to so many full blocks, or are so many.
+/// Read-ahead continues until it covers the size of this many full blocks, or reaches `READ_AHEAD_ENTRIES_MAX`
+/// cache entries.
 const READ_AHEAD_FULL_BLOCKS: usize = 6;
 const READ_AHEAD_PARTS_MAX: usize = 32;
-/// The rate of the past so long may be made up for.
+/// The period over which unused download bandwidth accumulates and can be spent in a burst.
 const RATE_WINDOW: Duration = Duration::from_secs(1);
-/// Nobody says when an answer has left, so the first read in the queue looks for memory: at first soon, then less often.
+/// The range of the exponential backoff with which the first queued request polls for memory. Polling is needed
+/// because no event signals that a response has released its block.
 const MEMORY_POLL: std::ops::Range<Duration> = Duration::from_millis(1)..Duration::from_millis(100);
-/// How often old reads and idle parts are looked for: while there are reads, and while there are none.
+/// The interval between scans for expired reads and idle cache entries while any read is tracked.
 const TIDY_BUSY: Duration = Duration::from_millis(250);
+/// The interval between scans for idle cache entries while no read is tracked.
 const TIDY_IDLE: Duration = Duration::from_secs(5);
 
 type ReadKey = (TopicPartition, Goal);
 
+/// A read that is pending, or whose result is retained for its reader.
 #[derive(Debug)]
 struct Read {
     asked_at: Instant,
     state: ReadState,
 }
 
+/// The state of a tracked read.
+///
+/// - A read starts as `Waiting` on a cache miss, or as `Completed` if its walk fails at once.
+/// - `Waiting` stays `Waiting` if the walk needs another cache entry, and becomes `Completed` when the walk
+///   ends or the request fails with an error for the reader.
+/// - A `Waiting` read is removed if it is abandoned or its request should be retried. A `Completed` read is
+///   removed when its reader collects the data or the result expires.
 #[derive(Debug)]
 enum ReadState {
-    /// For a part, which is in the queue or on its way.
+    /// The read waits for the cache entry with this key, whose request is queued or in flight.
     Waits(Key, Box<Progress>),
-    /// Since then.
+    /// The read finished with this result at this instant.
     Answered(Result<Outcome, Unread>, Instant),
 }
 
+/// The state that a pending read needs to resume its walk.
 #[derive(Debug)]
 struct Progress {
-    /// Reads get their turns in this order.
+    /// The read's position in its reader's queue, which determines the order in which reads are served.
     ticket: Ticket,
     log: ColdLog,
     cursor: Cursor,
 }
 
-/// A part that reads wait for.
+/// A cache entry that is not loaded yet, with the goals of the reads that wait for it.
 #[derive(Debug)]
 struct Need {
     goals: SortedSet<Goal>,
-    /// Its place in the queue; `None` once it is on its way.
+    /// The request's position in a reader's queue, or `None` once the request is in flight.
     ticket: Option<Ticket>,
 }
 
-/// A part that was wrong or missing.
+/// The consecutive failed attempts to load one cache entry whose object was corrupt or missing.
 #[derive(Debug)]
 struct Suspect {
     id: ObjectId,
@@ -84,7 +99,7 @@ struct Suspect {
     failed_at: Instant,
 }
 
-/// The cold reads of a node. See the [module](super).
+/// The state machine that serves all cold reads of a node. See the [module](super).
 #[derive(Debug)]
 pub struct ColdReads {
     settings: ColdSettings,
@@ -94,26 +109,27 @@ pub struct ColdReads {
     readers: Readers,
     suspects: SortedMap<Key, Suspect>,
     ticket_last: u64,
-    /// Requests that are under way.
+    /// The number of GET requests in flight.
     gets: usize,
-    /// The requests so far have used up the rate until then.
+    /// The instant until which past requests have used up the download rate limit.
     rate_spent_until: Instant,
-    /// When the queue is looked at again.
+    /// When to retry the queued requests that wait for memory or for the rate limit.
     retry_at: Option<Instant>,
     memory_poll: Duration,
-    /// Since when the first part in the queue has found no room.
+    /// The instant since which the next queued request has been waiting for memory, if its reader holds no
+    /// blocks.
     lacks_memory_since: Option<Instant>,
     tidied_at: Instant,
     read_bytes: u64,
     damaged_objects: u64,
-    /// The partitions whose reads have stopped waiting since the effects were taken.
+    /// The partitions in which reads have stopped waiting since the last call of `take_effects`.
     answered: SortedSet<TopicPartition>,
     effects: Vec<Effect>,
 }
 
-/// What readers call.
+/// Methods for readers.
 impl ColdReads {
-    /// Nothing is in memory yet.
+    /// Creates the state machine with an empty cache.
     pub fn new(settings: ColdSettings) -> Self {
         Self {
             settings,
@@ -136,7 +152,8 @@ impl ColdReads {
         }
     }
 
-    /// As [`ColdReads::read`], for the cell of a client's fetch. `bounds` are what the replica has said of `from`.
+    /// Serves a client's fetch like [`ColdReads::read`], and returns the result in the form that the
+    /// partition's cell expects. `bounds` are the bounds that the replica returned for `from`.
     pub fn fetch(
         &mut self,
         now: Instant,
@@ -154,12 +171,14 @@ impl ColdReads {
             Err(Unread::Damaged { .. } | Unread::Lost { .. }) => return Err(ErrorCode::CorruptMessage),
         };
         let bytes = records.bytes.len();
-        // The answer ends with its block, but the log has more.
+        // The response ends at the end of its block, but the log has more data, so report the full limit as
+        // available.
         let bytes_there = if bytes > 0 { bytes.max(limit.bytes_max) } else { 0 };
         Ok(PartitionRead { bounds, records, bytes, bytes_there, preferred: None, origin })
     }
 
-    /// Reads batches at a cold offset. A read with no room for any still begins to load them.
+    /// Reads batches at a cold offset on behalf of the broker. Loading starts even if the byte limit is too
+    /// small for any batch.
     pub fn read(&mut self, now: Instant, log: &ColdLog, wanted: &Wanted) -> Result<Batches, Unread> {
         self.read_for(now, ReaderId::Broker, log, wanted)
     }
@@ -173,10 +192,10 @@ impl ColdReads {
     ) -> Result<Batches, Unread> {
         let goal = Goal::Offset(wanted.offset);
         let Outcome::Batch(key, position) = self.ask(now, reader, log, goal)? else {
-            unreachable!("a piece ends with a batch, so every offset in it leads to one")
+            unreachable!("a chunk ends with a batch, so every offset in it resolves to a batch")
         };
-        let part = self.cache.get(&key).expect("a block stays for its reader");
-        let Some(Content::Block(block)) = &part.content else { unreachable!("a batch lies in a block") };
+        let part = self.cache.get(&key).expect("a block stays cached for its reader");
+        let Some(Content::Block(block)) = &part.content else { unreachable!("a batch is in a block") };
         let (batches, is_consumed) = block.read(position, wanted, &part.lease);
         if batches.bytes.is_empty() {
             self.cache.touch(now, key);
@@ -190,16 +209,16 @@ impl ColdReads {
         Ok(batches)
     }
 
-    /// Looks for one batch or one timestamp.
+    /// Searches the cold log for the single batch or timestamp that `goal` describes.
     pub fn find(&mut self, now: Instant, log: &ColdLog, goal: Goal) -> Result<Found, Unread> {
         let found = match self.ask(now, ReaderId::Broker, log, goal)? {
             Outcome::Time(time) => Found::Time(time),
             Outcome::NoneBefore(offset) => Found::NoneBefore(offset),
             Outcome::Batch(key, position) => {
                 self.cache.touch(now, key);
-                let part = self.cache.get(&key).expect("a block stays for its reader");
+                let part = self.cache.get(&key).expect("a block stays cached for its reader");
                 let Some(Content::Block(block)) = &part.content else {
-                    unreachable!("a batch lies in a block")
+                    unreachable!("a batch is in a block")
                 };
                 Found::Batch(block.batch(position, &part.lease))
             }
@@ -208,12 +227,14 @@ impl ColdReads {
         Ok(found)
     }
 
-    /// Whether a read that has answered "later" still waits, so that [`Effect::Answered`] is still to come.
+    /// Returns whether a read that returned [`ColdReadError::Pending`] is still waiting, in which case
+    /// [`ColdReadEffect::ReadsCompleted`] will follow.
     pub fn is_waiting(&self, partition: TopicPartition, goal: Goal) -> bool {
         self.reads.get(&(partition, goal)).is_some_and(|read| matches!(read.state, ReadState::Waits(..)))
     }
 
-    /// Where to read on, after a read at this offset has just met damaged or lost records.
+    /// Returns the offset at which to resume if a read at `offset` has just failed on damaged or lost records,
+    /// and `None` otherwise.
     pub fn readable_from(&self, partition: TopicPartition, offset: Offset) -> Option<Offset> {
         match self.reads.get(&(partition, Goal::Offset(offset)))?.state {
             ReadState::Answered(Err(Unread::Damaged { next } | Unread::Lost { next }), _) => Some(next),
@@ -221,7 +242,7 @@ impl ColdReads {
         }
     }
 
-    /// The outcome of a read, which begins here unless it is known.
+    /// Returns the outcome of the read for `goal`, and starts the read if it is not tracked yet.
     fn ask(&mut self, now: Instant, reader: ReaderId, log: &ColdLog, goal: Goal) -> Result<Outcome, Unread> {
         let key = (log.partition, goal);
         self.readers.asks(now, reader);
@@ -229,7 +250,7 @@ impl ColdReads {
             read.asked_at = now;
             match &mut read.state {
                 ReadState::Waits(part, progress) => {
-                    // The objects of an old pointer may be deleted.
+                    // The objects of an older pointer may have been deleted.
                     progress.log.pointer = log.pointer;
                     progress.ticket.reader = reader;
                     let part = *part;
@@ -252,7 +273,7 @@ impl ColdReads {
             return Err(Unread::Unavailable);
         }
         if matches!(&walked, Walked::Needs(part, _) if self.cache.get(part).is_none()) {
-            // The reader has left what was loaded for it here.
+            // The reader has moved away from the blocks that were loaded for it in this partition.
             self.cache.release(reader, |key, _| key.partition == log.partition);
         }
         self.ticket_last += 1;
@@ -267,19 +288,21 @@ impl ColdReads {
         outcome
     }
 
-    /// Moves a part into this reader's queue if it is held up in that of another.
+    /// Moves the request for `key` into the queue of `reader` if it is in another reader's queue and that queue
+    /// is stalled.
     fn take_over(&mut self, now: Instant, key: Key, reader: ReaderId) {
         let Some(need) = self.needs.get_mut(&key) else { return };
         let Some(ticket) = need.ticket.filter(|ticket| ticket.reader != reader) else { return };
         if self.readers.due(now, ticket.reader, &self.cache, self.settings.memory_bytes).is_none() {
-            let source = self.readers.dequeue(ticket, key).expect("a ticket is a place in a queue");
+            let source = self.readers.dequeue(ticket, key).expect("a ticket refers to a queued request");
             let ticket = Ticket { reader, ..ticket };
             need.ticket = Some(ticket);
             self.readers.enqueue(ticket, key, source);
         }
     }
 
-    /// Walks on, but not into a part that is known to be damaged.
+    /// Continues the walk from `cursor`. Returns an error instead of requesting data that is known to be
+    /// damaged.
     fn walk(&mut self, now: Instant, log: &ColdLog, goal: Goal, cursor: &mut Cursor) -> Walked {
         let walked = walk(&mut self.cache, now, log, goal, cursor, self.settings.block_bytes);
         if let Walked::Needs(key, source) = &walked
@@ -292,7 +315,8 @@ impl ColdReads {
         walked
     }
 
-    /// The state of a read whose walk has ended so. It pins its block, or joins those who need its part.
+    /// Converts the result of a walk into a read's state. Pins the block that the walk found, or registers the
+    /// read as waiting for the missing cache entry.
     fn settle(&mut self, now: Instant, goal: Goal, walked: Walked, progress: Box<Progress>) -> ReadState {
         match walked {
             Walked::Done(outcome) => {
@@ -317,12 +341,12 @@ impl ColdReads {
         }
     }
 
-    /// Forgets a read. Those who wait for it are woken.
+    /// Removes a read and unpins its block. If the read was pending, its readers are woken.
     fn end_read(&mut self, key: ReadKey) {
         let (partition, goal) = key;
         match self.reads.remove(&key).map(|read| read.state) {
             Some(ReadState::Answered(Ok(Outcome::Batch(block, _)), _)) => {
-                self.cache.get_mut(&block).expect("a block stays for its reader").pins -= 1;
+                self.cache.get_mut(&block).expect("a pinned block stays cached").pins -= 1;
             }
             Some(ReadState::Waits(part, _)) => {
                 self.answered.insert(partition);
@@ -339,9 +363,10 @@ impl ColdReads {
     }
 }
 
-/// The requests to the store.
+/// Requests to the store.
 impl ColdReads {
-    /// Asks for the parts whose turn it is. None overtakes one that waits for memory, so a large block is not starved by small ones.
+    /// Sends queued requests as far as the limits allow. No request overtakes one that waits for memory, so
+    /// small blocks cannot starve a large one.
     fn start_gets(&mut self, now: Instant) {
         let limit = self.settings.memory_bytes;
         while self.gets < self.settings.gets_max.max(1)
@@ -358,8 +383,8 @@ impl ColdReads {
                 self.retry_at = Some(self.retry_at.map_or(at, |planned| planned.min(at)));
                 return;
             }
-            let source = self.readers.dequeue(ticket, key).expect("a ticket is a place in a queue");
-            self.needs.get_mut(&key).expect("a part in the queue is needed").ticket = None;
+            let source = self.readers.dequeue(ticket, key).expect("a ticket refers to a queued request");
+            self.needs.get_mut(&key).expect("a queued request has a pending load").ticket = None;
             self.memory_poll = MEMORY_POLL.start;
             self.retry_at = None;
             self.lacks_memory_since = None;
@@ -379,7 +404,8 @@ impl ColdReads {
         self.effects.push(Effect::Get(Get { key, source, lease }));
     }
 
-    /// Blocks and footers are paid for in advance. Lists and pages are paid for when their size is known.
+    /// Charges `bytes` to the download rate limit. Blocks and footers are charged when they are requested;
+    /// manifests and pages when their size is known.
     fn spend_rate(&mut self, now: Instant, bytes: usize) {
         let Some(rate) = self.settings.bytes_per_second else { return };
         let nanos = bytes as u128 * 1_000_000_000 / u128::from(rate.max(1));
@@ -387,13 +413,13 @@ impl ColdReads {
         self.rate_spent_until = self.rate_spent_until.max(now - RATE_WINDOW) + cost;
     }
 
-    /// Asks for the next parts from an offset on, with what the reads that wait leave of requests, rate and memory.
-    /// A reader that is not known to go on gets one part.
+    /// Prefetches the data at and after `from`, using only the request slots, bandwidth and memory that pending
+    /// reads do not need. Prefetches a single cache entry unless `is_sequential` is set.
     fn read_ahead(&mut self, now: Instant, reader: ReaderId, log: &ColdLog, mut from: Offset, goes_on: bool) {
         let ColdSettings { memory_bytes, block_bytes, .. } = self.settings;
         let is_waited_for =
             self.readers.has_queue(reader) || self.readers.next(now, &self.cache, memory_bytes).is_some();
-        // The last quarters are for reads that would have to wait.
+        // The last quarter of each limit is reserved for reads that would otherwise have to wait.
         let [limit, share] = [memory_bytes, readers::share(memory_bytes)].map(|bytes| bytes - bytes / 4);
         let mut bytes_ahead = 0;
         for parts in 0..if goes_on { READ_AHEAD_PARTS_MAX } else { 1 } {
@@ -428,7 +454,7 @@ impl ColdReads {
         }
     }
 
-    /// Takes the answer to a request.
+    /// Handles the response to a GET request: caches the data and resumes the waiting reads, or fails them.
     pub fn loaded(&mut self, now: Instant, loaded: Loaded) {
         let Loaded { key, object, lease, read_bytes, content } = loaded;
         self.gets -= 1;
@@ -460,12 +486,12 @@ impl ColdReads {
         self.start_gets(now);
     }
 
-    /// The part that a read has waited for is there.
+    /// Resumes a pending read after the cache entry that it waited for has been loaded.
     fn go_on(&mut self, now: Instant, key: ReadKey) {
         let (partition, goal) = key;
         let Some(Read { asked_at, state: ReadState::Waits(_, mut progress) }) = self.reads.remove(&key)
         else {
-            unreachable!("only a read that waits needs a part")
+            unreachable!("only a waiting read has a pending load")
         };
         let walked = self.walk(now, &progress.log, goal, &mut progress.cursor);
         let state = self.settle(now, goal, walked, progress);
@@ -475,7 +501,8 @@ impl ColdReads {
         self.reads.insert(key, Read { asked_at, state });
     }
 
-    /// Ends a read with an error. Without one, its reader begins it again, and so brings the newest pointer.
+    /// Ends a pending read with `error`. If `error` is `None`, the read is only removed, so that its reader
+    /// restarts it with the latest pointer.
     fn fail(&mut self, now: Instant, key: ReadKey, told: Option<Unread>) {
         self.end_read(key);
         if let Some(unread) = told {
@@ -483,7 +510,8 @@ impl ColdReads {
         }
     }
 
-    /// What readers are told of a failed request; `None` if it is worth another attempt.
+    /// Records a failed request and returns the error for its readers, or `None` if the request should be
+    /// retried.
     fn judge(&mut self, now: Instant, key: Key, object: ObjectName, failure: Failure) -> Option<Unread> {
         let cause = match failure {
             Failure::Unavailable => return Some(Unread::Unavailable),
@@ -491,7 +519,7 @@ impl ColdReads {
             Failure::Damaged(error) => error.to_string(),
         };
         if key.level > Key::FOOTER && key.level < Key::LIST {
-            // The page may be one that only an old list names.
+            // The page may be referenced only by an outdated manifest, so evict the levels above it.
             for above in self.cache.keys_from(key.partition, key.level + 1) {
                 if self.cache.get(&above).is_some_and(|part| part.content.is_some()) {
                     self.cache.remove(above);
@@ -514,9 +542,9 @@ impl ColdReads {
     }
 }
 
-/// What else the host calls.
+/// Other methods for the host.
 impl ColdReads {
-    /// Puts other settings in force.
+    /// Applies new settings.
     pub fn configure(&mut self, now: Instant, settings: ColdSettings) {
         if settings.bytes_per_second != self.settings.bytes_per_second {
             self.rate_spent_until = Instant::ZERO;
@@ -526,8 +554,9 @@ impl ColdReads {
         self.start_gets(now);
     }
 
-    /// Drops all that is known of a partition. Its offsets may come to stand for other records: a deleted topic is restored
-    /// under its old id, and a log that is not tiered may be cut.
+    /// Drops all reads and cached data of a partition. This is necessary because its offsets may later refer to
+    /// other records: a deleted topic is restored under its old id, and a log that is not tiered may be
+    /// truncated.
     pub fn forget(&mut self, now: Instant, partition: TopicPartition) {
         let reads = self.reads.range((partition, Goal::Offset(Offset(i64::MIN)))..).map(|(key, _)| *key);
         for key in reads.take_while(|(of, _)| *of == partition).collect::<Vec<_>>() {
@@ -539,19 +568,19 @@ impl ColdReads {
         self.start_gets(now);
     }
 
-    /// What the host is to do.
+    /// Removes and returns the effects that the host must execute.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         let mut effects = std::mem::take(&mut self.effects);
         effects.extend(std::mem::take(&mut self.answered).iter().copied().map(Effect::Answered));
         effects
     }
 
-    /// Whether [`ColdReads::take_effects`] has something.
+    /// Returns whether [`ColdReads::take_effects`] would return any effect.
     pub const fn has_effects(&self) -> bool {
         !self.effects.is_empty() || !self.answered.is_empty()
     }
 
-    /// When to call [`ColdReads::handle_timeout`].
+    /// Returns when the host must next call [`ColdReads::handle_timeout`], or `None` if no timer is needed.
     pub fn next_timeout(&self) -> Option<Instant> {
         [self.retry_at, self.tidy_at()].into_iter().flatten().min()
     }
@@ -563,7 +592,8 @@ impl ColdReads {
         (!self.cache.is_empty() || !self.suspects.is_empty()).then(|| self.tidied_at + TIDY_IDLE)
     }
 
-    /// Takes the passing of time. Early and late calls are harmless.
+    /// Expires old reads and idle cache entries, and retries queued requests. Early and late calls are
+    /// harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.memory_poll = (self.memory_poll * 2).min(MEMORY_POLL.end);
@@ -573,7 +603,7 @@ impl ColdReads {
             let is_over = |read: &Read| match read.state {
                 ReadState::Waits(..) => now.since(read.asked_at) >= ABANDONED_AFTER,
                 ReadState::Answered(Ok(_), at) => now.since(at) >= ANSWER_KEPT,
-                // `readable_from` follows the last question.
+                // Count from the latest read attempt, because a call of `next_readable_offset` follows it.
                 ReadState::Answered(Err(_), at) => now.since(at.max(read.asked_at)) >= ANSWER_KEPT,
             };
             let over: Vec<ReadKey> =
@@ -586,12 +616,13 @@ impl ColdReads {
         self.start_gets(now);
     }
 
-    /// For how long no read has got memory, although one waits for it. Only the host can take an answer back from a client.
+    /// Returns how long the next queued request has been waiting for memory. Only the host can end such a
+    /// stall, by discarding responses that clients are not reading.
     pub fn lacks_memory_for(&self, now: Instant) -> Duration {
         self.lacks_memory_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// What an operator sees.
+    /// Returns the current statistics, for metrics.
     pub fn figures(&self) -> ColdFigures {
         ColdFigures {
             memory_bytes: self.cache.bytes(),
@@ -601,12 +632,13 @@ impl ColdReads {
         }
     }
 
-    /// Whether the memory in use is within the limit, or is one block that is larger. A lowered limit takes time to hold.
+    /// Returns whether memory use is within the limit or consists of a single oversized block. This can be
+    /// `false` for a while after the limit is lowered.
     pub fn keeps_memory_limit(&self) -> bool {
         self.cache.bytes() <= self.settings.memory_bytes || self.cache.count() == 1
     }
 
-    /// Panics if the machine contradicts itself.
+    /// Panics if the internal state is inconsistent.
     pub fn assert_invariants(&self) {
         let mut pins = SortedMap::new();
         let mut waiting = 0;
@@ -615,7 +647,7 @@ impl ColdReads {
                 ReadState::Waits(key, _) => {
                     assert!(
                         self.needs.get(key).is_some_and(|need| need.goals.contains(goal)),
-                        "a read needs its part"
+                        "a waiting read is registered with its pending load"
                     );
                     waiting += 1;
                 }
@@ -623,13 +655,13 @@ impl ColdReads {
                 ReadState::Answered(..) => {}
             }
         }
-        assert_eq!(waiting, self.figures().waiting_reads, "only reads that wait need parts");
+        assert_eq!(waiting, self.figures().waiting_reads, "pending loads list only waiting reads");
         for (key, need) in self.needs.iter() {
             let is_queued = need.ticket.is_some_and(|ticket| self.readers.is_queued(ticket, *key));
             let is_on_its_way = self.cache.get(key).is_some_and(|part| part.content.is_none());
-            assert!(is_queued != is_on_its_way, "{key:?} is in the queue or on its way");
+            assert!(is_queued != is_on_its_way, "{key:?} is either queued or on its way from the store");
         }
-        assert!(self.needs.is_empty() || self.next_timeout().is_some(), "something moves the queues on");
+        assert!(self.needs.is_empty() || self.next_timeout().is_some(), "a timer is set while loads are pending");
         self.cache.assert_invariants(&pins);
     }
 }

@@ -1,4 +1,5 @@
-//! A search by time in the cold part of a log. It decompresses batches, so it runs outside of the machine's lock.
+//! Timestamp searches in the cold range of a log. A search decompresses batches, so it runs outside the lock of
+//! `ColdReads`.
 
 use super::{ColdLog, Goal, Unread};
 use bytes::Bytes;
@@ -6,39 +7,42 @@ use highwater_core::batch::{BatchHeader, records};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 
-/// The answer of [`ColdReads::find`](super::ColdReads::find).
+/// The result of [`ColdReads::find`](super::ColdReads::find).
 #[derive(Clone, Debug)]
 pub enum Found {
-    /// The batch of [`Goal::Offset`] or [`Goal::Time`].
+    /// The batch that matches [`ColdReadGoal::Offset`] or [`ColdReadGoal::Time`].
     Batch(Bytes),
-    /// No batch before this offset has the time of [`Goal::Time`].
+    /// No batch before this offset matches [`ColdReadGoal::Time`].
     NoneBefore(Offset),
-    /// The timestamp of [`Goal::LargestTime`] or [`Goal::WrittenAt`]; −1 if there is none.
+    /// The timestamp for [`ColdReadGoal::MaxTimestamp`] or [`ColdReadGoal::WrittenAt`]; −1 if there is none.
     Time(Timestamp),
 }
 
-/// A record that a search has found.
+/// The offset and timestamp of a record that a timestamp search found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimedRecord {
     pub offset: Offset,
     pub timestamp: Timestamp,
-    /// The epoch of its batch.
+    /// The leader epoch of the record's batch.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// How far one search has come. Its owner keeps it while the store is asked, so that no block is needed twice.
+/// The progress of one timestamp search. The caller retains it while a read is pending, so that no block is
+/// needed twice.
 ///
-/// The methods take `find`, which calls [`ColdReads::find`](super::ColdReads::find) for the same log.
+/// Each method takes a closure `find`, which must call [`ColdReads::find`](super::ColdReads::find) for the same
+/// log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TimeSearch {
-    /// No record before it has the time.
+    /// The offset at which the search resumes. No earlier record matches.
     from: Offset,
-    /// The largest timestamp of a cold log with this start and this end.
+    /// The largest timestamp of the cold log, with the start and end offsets for which it was computed.
     largest: Option<((Offset, Offset), Timestamp)>,
 }
 
 impl TimeSearch {
-    /// The first record whose timestamp is at least `time`. After `None` the search goes on in the local log.
+    /// Returns the first cold record whose timestamp is at least `time`. On `None`, the caller continues the
+    /// search in the local log.
     pub fn first_at(
         &mut self,
         log: &ColdLog,
@@ -56,14 +60,14 @@ impl TimeSearch {
                     }
                     header.next_offset()
                 }
-                Found::Time(_) => unreachable!("a search for a time finds a batch or none"),
+                Found::Time(_) => unreachable!("a timestamp search returns a batch or no match"),
             };
         }
         Ok(None)
     }
 
-    /// The first record with the largest timestamp of the whole log (KIP-734). `None` if that is not a cold one.
-    /// `of_disk` is the largest timestamp of the local log.
+    /// Returns the first record with the largest timestamp of the entire log (KIP-734), or `None` if that
+    /// record is not in the cold range. `local_max_timestamp` is the largest timestamp of the local log.
     pub fn largest(
         &mut self,
         log: &ColdLog,

@@ -1,7 +1,9 @@
-//! The way of a read down a partition's tree, as far as the cache has it.
+//! Walks down a partition's tree (manifest, manifest pages, chunk footer, block) towards a read's goal, as far
+//! as the cache allows.
 //!
-//! A walk keeps nothing but a [`Cursor`], and goes on at the lowest part that stands for the cursor's offset. So a read needs
-//! only one part in memory at a time, and makes progress with any limit.
+//! The only state of a walk is a [`WalkCursor`]. The walk resumes at the lowest cached entry that covers the
+//! cursor's offset. A read therefore needs only one entry in memory at a time, and makes progress under any
+//! memory limit.
 
 use super::cache::{Cache, Key};
 use super::get::{Content, Source};
@@ -13,15 +15,15 @@ use highwater_core::ids::Offset;
 use highwater_core::tier::ObjectId;
 use highwater_core::time::{Instant, Timestamp};
 
-/// Every batch has at least this timestamp.
+/// The smallest possible timestamp, which every batch matches in a search.
 const ANY_TIME: Timestamp = Timestamp(i64::MIN);
 
-/// How far a read has come.
+/// The progress of a read's walk through the partition's tree.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor {
-    /// What it looks for does not lie before this offset.
+    /// The offset at which the walk resumes. The goal is not before this offset.
     from: Offset,
-    /// The largest timestamp that it has seen.
+    /// The largest timestamp that the walk has seen so far.
     largest: Timestamp,
 }
 
@@ -31,34 +33,35 @@ impl Cursor {
     }
 }
 
-/// What a read has found.
+/// The result of a successful walk: a batch location, a timestamp, or no match.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Outcome {
-    /// The batch at this position of this block.
+    /// The matching batch is in the block with this key, at this byte position.
     Batch(Key, usize),
-    /// A timestamp.
+    /// The timestamp found for a `MaxTimestamp` or `WrittenAt` goal.
     Time(Timestamp),
-    /// The cold part of the log has no such batch before this offset.
+    /// The cold range of the log has no matching batch before this offset.
     NoneBefore(Offset),
 }
 
-/// Where a walk ends.
+/// The result of walking the cached entries: the read is either finished or blocked by a cache miss.
 #[derive(Debug)]
 pub(super) enum Walked {
     Done(Result<Outcome, Unread>),
-    /// It needs a part that is not loaded.
+    /// The walk needs the entry with this key, which is not loaded.
     Needs(Key, Source),
 }
 
-/// What one part says.
+/// The next action of a walk after it has examined one cache entry.
 enum Step {
-    /// Nothing is here, and the walk goes on behind it.
+    /// The entry contains no match, so the walk continues at the entry's end offset.
     Pass,
     Descend(Key, Source),
     Done(Result<Outcome, Unread>),
 }
 
-/// Walks on from the cursor. A piece of `block_bytes` at most counts as a block.
+/// Continues the walk from `cursor` until it finishes or misses the cache. A chunk of at most `block_bytes` is
+/// treated as one block.
 pub(super) fn walk(
     cache: &mut Cache,
     now: Instant,
@@ -83,7 +86,7 @@ pub(super) fn walk(
                 walked => return walked,
             },
         };
-        let step = match cache.get(&key).and_then(|part| part.content.as_ref()).expect("the part is loaded") {
+        let step = match cache.get(&key).and_then(|part| part.content.as_ref()).expect("the entry is loaded") {
             Content::Entries(entries) => in_entries(log, entries, goal, cursor, block_bytes),
             Content::Footer(id, footer) => in_footer(key, *id, footer, goal, cursor),
             Content::Block(block) => match goal {
@@ -99,13 +102,13 @@ pub(super) fn walk(
         }
         match step {
             Step::Pass => {
-                assert!(cursor.from < key.end, "a walk moves on");
+                assert!(cursor.from < key.end, "a walk always advances");
                 cursor.from = key.end;
             }
             Step::Descend(key, source) => {
                 cursor.from = cursor.from.max(key.start);
                 if matches!(goal, Goal::Time(..)) && cursor.from >= log.end {
-                    continue; // the disk has these records
+                    continue; // these records are on the local disk
                 }
                 if !is_loaded(cache, &key) {
                     return Walked::Needs(key, source);
@@ -121,10 +124,11 @@ fn is_loaded(cache: &Cache, key: &Key) -> bool {
     cache.get(key).is_some_and(|part| part.content.is_some())
 }
 
-/// The cache has nothing for the cursor: the walk begins at the pointer.
+/// Starts the walk at the manifest pointer, because no cached entry covers the cursor.
 fn list(log: &ColdLog, goal: Goal, cursor: &Cursor) -> Walked {
     let pointer = log.pointer;
-    // The key has no version, so the list of one pointer serves until the disk has lost more records.
+    // The key has no version, so a cached manifest stays usable until more records are deleted from the local
+    // disk.
     let key = Key {
         partition: log.partition,
         level: Key::LIST,
@@ -132,7 +136,7 @@ fn list(log: &ColdLog, goal: Goal, cursor: &Cursor) -> Walked {
         end: log.end.min(pointer.end),
     };
     let Some(id) = pointer.list.filter(|_| (key.start..key.end).contains(&cursor.from)) else {
-        // The replica is about to follow its pointer. Whoever asks again learns what became of the offset.
+        // The replica is about to apply its pointer. A retry will show what happened to the offset.
         return Walked::Done(Err(Unread::Unavailable));
     };
     if matches!(goal, Goal::WrittenAt(_)) && cursor.from < pointer.oldest.end {
@@ -148,7 +152,8 @@ const fn least_time(goal: Goal) -> Timestamp {
     }
 }
 
-/// Which child the walk enters, of those that end behind the cursor. Each is given by its start and its largest timestamp.
+/// Returns the index of the child to descend into, or `None` to skip all. `children` yields the start offset
+/// and largest timestamp of each child that ends after the cursor.
 fn choose(
     mut children: impl Iterator<Item = (Offset, Timestamp)>,
     goal: Goal,
@@ -160,7 +165,7 @@ fn choose(
     let (start, of_first) = children.next()?;
     cursor.largest = children.fold(cursor.largest, |largest, (_, time)| largest.max(time));
     if start < cursor.from && of_first > cursor.largest {
-        // That timestamp may belong to a record before the cursor.
+        // The first child's largest timestamp may belong to a record before the cursor.
         return Some(0);
     }
     cursor.largest = cursor.largest.max(of_first);
@@ -194,7 +199,7 @@ fn in_footer(key: Key, id: ObjectId, footer: &Footer, goal: Goal, cursor: &mut C
             Goal::Time(..) | Goal::LargestTime(..) => Step::Pass,
         };
     };
-    // A block also stands for the offsets that compaction has left empty before it.
+    // A block also covers the offsets directly before it that compaction has removed.
     let start_of =
         |number: usize| number.checked_sub(1).map_or(footer.start, |before| footer.blocks[before].end);
     let children =

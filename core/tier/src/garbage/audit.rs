@@ -1,4 +1,5 @@
-//! Finds the partitions of which the store has lost an object. A quiet partition would never notice that by itself.
+//! Audits the store for partitions that have lost an object. An idle partition would not otherwise detect the
+//! loss.
 
 use super::named::{Named, NamedError};
 use crate::names::{ObjectName, TOPICS, partition_prefix};
@@ -8,18 +9,19 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::Pointer;
 
-/// A pointer that names an object which is missing, or a list that is damaged.
+/// A manifest pointer that references a missing object or a damaged manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// The first such object.
+    /// The first missing or damaged object that the audit found.
     pub object: ObjectName,
     pub pointer: Pointer,
 }
 
-/// Lists the store once, and reads the list of each partition. It reads no piece.
+/// Returns the pointers in `image` that reference a missing object or a damaged manifest. Lists the store once
+/// and reads each partition's manifest, but downloads no chunk.
 pub async fn audit(store: &dyn Store, image: &MetadataImage) -> Result<Vec<Broken>, StoreError> {
     let mut audit = Audit { store, image, done: SortedSet::new(), broken: Vec::new() };
-    // A listing has the objects of a partition side by side.
+    // The objects of a partition are adjacent in a listing.
     let mut listed: Vec<ObjectName> = Vec::new();
     let mut after: Option<String> = None;
     loop {
@@ -61,7 +63,8 @@ impl Audit<'_> {
     }
 }
 
-/// The same for one partition.
+/// Returns whether `pointer` references a missing object or a damaged manifest. This is [`audit`] for a single
+/// partition.
 pub(crate) async fn has_lost_object(
     store: &dyn Store,
     partition: TopicPartition,
@@ -85,7 +88,7 @@ async fn first_lost(
 ) -> Result<Option<ObjectName>, StoreError> {
     let load = || Named::load(store, partition, [Some(pointer), None]);
     let loaded = match load().await {
-        // Bytes can also go wrong on their way.
+        // The bytes may have been corrupted in transit, so retry once.
         Err(NamedError::Format(..)) => load().await,
         loaded => loaded,
     };
@@ -96,7 +99,8 @@ async fn first_lost(
     }
 }
 
-/// A listing may lag, so only a GET tells.
+/// Returns the first object in `unlisted` that does not exist. A listing may be stale, so only a GET request
+/// proves that an object is missing.
 async fn first_missing(
     store: &dyn Store,
     unlisted: Vec<ObjectName>,

@@ -1,4 +1,5 @@
-//! The object with which `restore --topic` keeps the sweep away from a topic that the cluster does not have yet.
+//! The marker object with which `restore --topic` protects a topic from garbage collection until the cluster
+//! has the topic again.
 
 use crate::names::{split_topic, topic_prefix};
 use crate::store::{Store, StoreError};
@@ -6,33 +7,36 @@ use highwater_core::ids::{Offset, TopicId};
 use highwater_core::time::Timestamp;
 use std::time::Duration;
 
-/// It sorts behind the numbers of all partitions.
+/// The start of a hold's name under its topic's prefix. It sorts after all partition numbers.
 const STEM: &str = "restored-";
 
-/// `topics/{topic id}/restored-{generation}-{metadata offset}-{time}`
+/// A marker object that protects a topic from garbage collection during a restore. Its name is
+/// `topics/{topic id}/restored-{generation}-{metadata offset}-{time}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// The generation of the cluster that gets the topic back.
+    /// The generation of the cluster into which the topic is restored.
     pub generation: u32,
-    /// An offset of its metadata at which the topic is deleted already.
+    /// An offset in the cluster's metadata log at which the topic is already deleted.
     pub metadata_offset: Offset,
-    /// When the restore began.
+    /// The time at which the restore started.
     pub time: Timestamp,
 }
 
 impl Hold {
-    /// How long after [`Hold::time`] the controller must have the topic. Later the sweep takes the restore for failed.
+    /// Returns the period after [`RestoreHold::time`] within which the controller must have restored the topic.
+    /// After it, garbage collection treats the restore as failed.
     pub fn time_max(delete_delay: Duration) -> Duration {
         delete_delay.min(Duration::from_secs(3600))
     }
 
-    /// The name of its object.
+    /// Returns the name of the hold's object in the store.
     pub fn name(&self, topic_id: TopicId) -> String {
         let Self { generation, metadata_offset, time } = self;
         format!("{}{STEM}{generation:04}-{}-{}", topic_prefix(topic_id), metadata_offset.0, time.0)
     }
 
-    /// Reads a name. `None` for any that we would not have written.
+    /// Parses an object name into a topic id and a hold. Returns `None` for any name that Highwater would not
+    /// have written for a hold.
     pub fn parse(name: &str) -> Option<(TopicId, Self)> {
         let (topic_id, rest) = split_topic(name)?;
         let mut fields = rest.strip_prefix(STEM)?.split('-');
@@ -44,7 +48,7 @@ impl Hold {
         (hold.name(topic_id) == name).then_some((topic_id, hold))
     }
 
-    /// The holds of a topic.
+    /// Lists the holds of a topic in the store.
     pub async fn list(store: &dyn Store, topic_id: TopicId) -> Result<Vec<Self>, StoreError> {
         let prefix = topic_prefix(topic_id);
         let mut after = format!("{prefix}{STEM}");

@@ -1,35 +1,39 @@
-//! Deletes the objects that no backup within `highwater.tiering.delete.delay.ms` needs.
+//! Garbage collection: deletes the objects that no backup within `highwater.tiering.delete.delay.ms` needs.
 //!
-//! The sweep keeps no notes. It is a function of a listing and of one old backup, its *basis*: the newest backup of the cluster's
-//! own generation that is older than the delay. It first deletes the backups before the basis. Then it deletes each object that
-//! the basis does not name and that no later pointer can name, because
+//! The collector keeps no state between runs. Its decisions depend on a listing of the store and on one old
+//! backup, the *basis*: the newest backup of the cluster's own generation that is older than the delay. It
+//! first deletes the backups older than the basis. It then deletes each object that the basis does not
+//! reference and that no later pointer can reference, because
 //!
-//! - the object is of an older generation, or
-//! - its writer knew no newer metadata than the basis, and
-//!   - the basis no longer has the topic, or
-//!   - the basis has a pointer of the object's version or a later one, or
+//! - the object belongs to an older generation, or
+//! - its writer had seen no metadata newer than the basis, and one of the following holds:
+//!   - the basis no longer contains the topic,
+//!   - the basis has a pointer with the object's version or a later one, or
 //!   - the basis has a later leader epoch.
 //!
-//! This is safe because a list names only what the list before it named, and objects made for its own version.
+//! This is safe because a manifest references only objects that the previous manifest referenced and objects
+//! created for its own version.
 //!
 //! # Restores
 //!
-//! A restore breaks that last sentence, for it brings back a list that later backups had dropped.
+//! A restore breaks that rule, because it reinstates a manifest that later backups had dropped.
 //!
-//! A whole cluster comes back under a new generation, and writes its first backup only when the restore is committed
-//! ([`backup::awaits_restore`]). Backups of older generations never serve as a basis.
+//! An entire cluster is restored under a new generation, and writes its first backup only after the restore is
+//! committed ([`backup::awaits_restore`]). Backups of older generations never serve as a basis.
 //!
-//! One topic comes back under its old id, within the generation. So `restore --topic` writes a [`Hold`] first, and only then checks
-//! that its backup is still there. The sweep goes the other way round: it deletes backups first, and looks for holds later. So
-//! either the restore finds its backup gone, or the sweep finds the hold. A hold keeps the whole topic until the basis shows the
-//! restored topic, or shows that the restore has failed.
+//! A single topic is restored under its old id, within the same generation. `restore --topic` therefore writes
+//! a [`RestoreHold`] first, and only then checks that its backup still exists. The collector uses the opposite
+//! order: it deletes backups first and lists holds afterwards. So either the restore finds that its backup was
+//! deleted, or the collector finds the hold. A hold protects the entire topic until the basis contains the
+//! restored topic or shows that the restore failed.
 //!
-//! A listing that lags can hide a hold. Therefore the sweep also spares all that the present metadata name, and every topic that
-//! they have and the basis has not.
+//! A stale listing can omit a hold. The collector therefore also retains every object that the current metadata
+//! references, and every topic that is in the current metadata but not in the basis.
 //!
-//! # In doubt, it keeps
+//! # Objects that cannot be classified
 //!
-//! It deletes nothing of a partition whose list it cannot read, and nothing whose name Highwater would not have written.
+//! The collector deletes nothing from a partition whose manifest it cannot read, and no object whose name
+//! Highwater would not have written.
 
 mod audit;
 mod hold;
@@ -54,62 +58,63 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-/// So many DELETEs run at a time, after one look at the claim.
+/// The maximum number of concurrent DELETE requests. The ownership marker is checked once before each such
+/// batch.
 const BATCH_MAX: usize = 16;
 
-/// How long the active controller rests between two sweeps.
+/// Returns how long the active controller pauses between two garbage collection runs, given the delete delay.
 pub fn interval(delay: Duration) -> Duration {
     (delay / 4).clamp(Duration::from_secs(1), Duration::from_secs(3600))
 }
 
-/// What a sweep goes by.
+/// The inputs of one garbage collection run.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
-    /// The cluster's own claim.
+    /// The ownership marker of this cluster.
     pub claim: &'a Claim,
-    /// The lease that its controller holds; `None` at a level without leases.
+    /// The store lease that this cluster's controller holds; `None` at a feature level without leases.
     pub lease: Option<Lease>,
-    /// The time by which ages are judged ([`highwater_core::ageing`]).
+    /// The time against which the ages of backups are measured ([`highwater_core::ageing`]).
     pub now: Timestamp,
-    /// `highwater.tiering.delete.delay.ms`
+    /// The minimum age of the basis backup (`highwater.tiering.delete.delay.ms`).
     pub delay: Duration,
-    /// The committed metadata.
+    /// The current committed metadata.
     pub present: &'a MetadataImage,
 }
 
-/// What a sweep has done.
+/// The results of one garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// The backup that it went by; `None` if none is old enough.
+    /// The backup that the run used as its basis; `None` if no backup is old enough.
     pub basis: Option<BackupName>,
-    /// How many backups it has deleted.
+    /// The number of backups deleted.
     pub backups: u64,
-    /// How many other objects.
+    /// The number of deleted objects other than backups.
     pub objects: u64,
-    /// Their size.
+    /// The total size of the deleted objects, excluding backups.
     pub bytes: u64,
-    /// How many partitions and objects it had to leave because of an error.
+    /// The number of partitions and objects that were skipped because of an error.
     pub skipped: u64,
-    /// The first of these errors.
+    /// The first error that caused a partition or object to be skipped.
     pub first_error: Option<String>,
 }
 
-/// Why a sweep has ended early. The next one does the rest.
+/// The reason why a garbage collection run stopped early. The next run does the remaining work.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CollectionError {
-    /// Another cluster has claimed the store, or another controller has taken the lease.
+    /// Another cluster has taken ownership of the store, or another controller has taken the lease.
     #[error("another cluster has taken ownership of the store")]
     Overtaken,
-    /// A second cluster has run with this claim, and may need the objects.
+    /// A second cluster has run with the same ownership marker, and may need the objects.
     #[error("a second cluster has run with the same ownership marker")]
     Contested,
-    /// A request has failed.
+    /// A request to the store failed.
     #[error("{0}")]
     Store(StoreError),
-    /// The basis cannot be read.
+    /// The basis backup cannot be read.
     #[error("{0}")]
     Basis(BackupError),
-    /// The basis has our generation, but another cluster wrote it.
+    /// The basis backup has this cluster's generation, but another cluster wrote it.
     #[error("another cluster has written the backup {0}")]
     ForeignBasis(BackupName),
 }
@@ -120,7 +125,7 @@ impl From<StoreError> for CollectionError {
     }
 }
 
-/// Sweeps the store once; see the [module](self).
+/// Runs garbage collection on the store once; see the [module](self).
 pub async fn collect(store: &dyn Store, sweep: Collection<'_>) -> Result<Collected, CollectionError> {
     let backups = backup::list(store).await?;
     let has_successor = backups.last().is_some_and(|newest| newest.generation > sweep.claim.generation);
@@ -132,7 +137,7 @@ pub async fn collect(store: &dyn Store, sweep: Collection<'_>) -> Result<Collect
     if basis.image.store_mark() != sweep.present.store_mark() {
         return Err(CollectionError::ForeignBasis(name));
     }
-    // A quiet cluster writes no backups. Its last one was still true a delay ago.
+    // An idle cluster writes no backups, so its last backup was still current one delete delay ago.
     let is_quiet = sweep.present.offset() == name.offset
         && backups.last().is_some_and(|newest| newest.offset == name.offset);
     let true_until = if is_quiet { sweep.now.minus_ms(millis(sweep.delay)) } else { name.time };
@@ -145,9 +150,11 @@ pub async fn collect(store: &dyn Store, sweep: Collection<'_>) -> Result<Collect
 }
 
 impl Collection<'_> {
-    /// Chooses the basis among all backups, which come in their order.
+    /// Selects the basis: the newest backup of this cluster's generation that is older than the delay.
+    /// `backups` must be sorted.
     fn basis(&self, backups: &[BackupName]) -> Option<BackupName> {
-        // A backup that looks old behind one that is young was dated by a slow clock. One from the future says nothing.
+        // A backup that appears old but follows a recent one was dated by a slow clock. A backup dated in the
+        // future is ignored.
         let dated = backups.iter().filter(|name| !name.is_from_future(self.now));
         let old = dated.take_while(|name| self.now.ms_since(name.time) >= millis(self.delay));
         let is_ours = |name: &&BackupName| {
@@ -157,24 +164,27 @@ impl Collection<'_> {
     }
 }
 
-/// A sweep that has its basis.
+/// The state of a garbage collection run after its basis backup has been loaded.
 struct Run<'a> {
     store: &'a dyn Store,
     sweep: Collection<'a>,
     basis: Backup,
-    /// Up to this time the metadata are known to have been those of the basis.
+    /// The time up to which the cluster's metadata is known to have matched the basis backup.
     true_until: Timestamp,
-    /// The last topic that was looked at, and whether a restore holds it. A listing has its objects side by side.
+    /// The most recently checked topic, and whether a restore hold protects it. One entry suffices, because a
+    /// topic's objects are adjacent in a listing.
     topic: Option<(TopicId, bool)>,
-    /// Likewise the last partition, and the objects that it needs, if they are known.
+    /// The most recently checked partition and its referenced objects (`None` if its manifests could not be
+    /// read).
     partition: Option<(TopicPartition, Option<Named>)>,
-    /// Objects that are to be deleted.
+    /// The garbage objects that are queued for deletion.
     batch: Vec<Listed>,
     swept: Collected,
 }
 
 impl Run<'_> {
-    /// No object may go while a backup that names it is still there, so any failure here ends the sweep.
+    /// Deletes the backups older than the basis, and copies of the basis that are dated in the future. Any
+    /// failure ends the run, because no object may be deleted while a backup that references it still exists.
     async fn delete_backups(&mut self, backups: &[BackupName]) -> Result<(), CollectionError> {
         let basis = self.basis.name;
         let is_misdated_copy = |name: &BackupName| {
@@ -224,7 +234,8 @@ impl Run<'_> {
         Ok(!self.is_held(topic_id).await?)
     }
 
-    /// Whether no later pointer can name the object, unless the basis does.
+    /// Returns whether the basis alone decides if the object is needed: no later pointer can reference the
+    /// object unless the basis does.
     fn is_final(&self, object: &ObjectName) -> bool {
         let (id, image) = (object.id, &self.basis.image);
         if id.generation != self.basis.name.generation {
@@ -241,12 +252,13 @@ impl Run<'_> {
         is_superseded || id.leader_epoch < state.leader_epoch
     }
 
-    /// Whether the topic was created or restored after the basis.
+    /// Returns whether the topic was created or restored after the basis backup.
     fn is_newer_than_basis(&self, topic_id: TopicId) -> bool {
         self.basis.image.topic_by_id(topic_id).is_none() && self.sweep.present.topic_by_id(topic_id).is_some()
     }
 
-    /// Whether the basis or the present metadata name the object, or that cannot be known.
+    /// Returns whether the basis backup or the current metadata references the object. Also returns `true` if
+    /// the manifests cannot be read.
     async fn may_be_named(&mut self, object: &ObjectName) -> Result<bool, StoreError> {
         let partition = object.partition;
         if self.partition.as_ref().is_none_or(|(known, _)| *known != partition) {
@@ -280,21 +292,23 @@ impl Run<'_> {
         Ok(is_held)
     }
 
-    /// Whether the basis shows how the restore of this hold has ended.
+    /// Returns whether the hold is no longer needed, because the basis backup shows that its restore has
+    /// completed or failed.
     fn is_spent(&self, topic_id: TopicId, hold: &Hold) -> bool {
         let basis = self.basis.name;
         if hold.generation != basis.generation {
             return hold.generation < basis.generation;
         }
         if self.basis.image.topic_by_id(topic_id).is_some() {
-            // The topic did not exist at the hold's offset, so a later basis has the restored one.
+            // The topic did not exist at the hold's offset, so a later basis contains the restored topic.
             return basis.offset > hold.metadata_offset;
         }
         let is_too_late = self.true_until.ms_since(hold.time) >= millis(Hold::time_max(self.sweep.delay));
         is_too_late && basis.offset >= hold.metadata_offset && !self.is_newer_than_basis(topic_id)
     }
 
-    /// An object that the store refuses to delete, such as a locked one, does not keep the others.
+    /// Deletes the queued objects. An object that the store will not delete, such as a locked one, is skipped
+    /// and does not block the others.
     async fn delete_batch(&mut self) -> Result<(), CollectionError> {
         let batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
@@ -314,7 +328,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Looks at the claim and the lease, and then deletes each object with a request of its own. Stores differ in how they delete many at once.
+    /// Verifies the ownership marker and the lease, and then deletes the objects concurrently. Each object has
+    /// its own request, because stores differ in their support for bulk deletion.
     async fn delete_together(
         &self,
         names: &[String],

@@ -1,4 +1,5 @@
-//! The objects that the pointers of one partition name: lists, pages and pieces.
+//! Collects the objects that a partition's pointers reference: manifests, manifest pages and chunks. Garbage
+//! collection and the audit use the set.
 
 use crate::list::{List, Page};
 use crate::names::{ObjectKind, ObjectName};
@@ -10,11 +11,11 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::tier::{ObjectId, Pointer};
 use std::fmt;
 
-/// See the [module](self). It takes some 50 bytes for each piece.
+/// The set of objects that a partition's pointers reference. It uses about 50 bytes for each chunk.
 #[derive(Debug)]
 pub(super) struct Named(SortedSet<(ObjectId, ObjectKind)>);
 
-/// Why a list or a page cannot be read.
+/// The reason why a manifest or manifest page cannot be read.
 #[derive(Debug)]
 pub(super) enum NamedError {
     Store(ObjectName, StoreError),
@@ -31,7 +32,8 @@ impl fmt::Display for NamedError {
 }
 
 impl Named {
-    /// Reads the lists of these pointers. A page that both name is read once.
+    /// Reads the manifests of `pointers` and collects all objects that they reference. A page that both
+    /// manifests reference is read once.
     pub(super) async fn load(
         store: &dyn Store,
         partition: TopicPartition,
@@ -52,7 +54,7 @@ impl Named {
         self.0.contains(&(object.id, object.kind))
     }
 
-    /// The named objects that are not among these.
+    /// Returns the referenced objects that are not in `objects`.
     pub(super) fn without(mut self, partition: TopicPartition, objects: &[ObjectName]) -> Vec<ObjectName> {
         for object in objects {
             self.0.remove(&(object.id, object.kind));

@@ -1,4 +1,4 @@
-//! Which backup a restore takes.
+//! Selects the backup from which to restore a cluster or a deleted topic.
 
 use super::reader::ATTEMPTS;
 use crate::backup::{self, Backup, BackupError, BackupName};
@@ -6,15 +6,16 @@ use crate::store::{Store, StoreError, StoreErrorKind};
 use highwater_core::ids::TopicId;
 use highwater_core::time::Timestamp;
 
-/// A backup that can be read.
+/// The readable backup that was selected for a restore.
 #[derive(Debug)]
 pub struct Chosen {
     pub backup: Backup,
-    /// The newer ones that cannot be read, each with its name and the reason.
+    /// One message for each newer backup that could not be read, with its name and the reason.
     pub unreadable: Vec<String>,
 }
 
-/// The newest readable one of these backups, at or before a time. `names` come from [`backup::list`].
+/// Returns the newest readable backup among `names` that is not newer than `not_after`. `names` must come from
+/// [`backup::list`].
 pub async fn newest_backup(
     store: &dyn Store,
     names: &[BackupName],
@@ -23,9 +24,11 @@ pub async fn newest_backup(
     newest_that(store, names, at, &|_| true).await
 }
 
-/// The same among the backups that have a topic of this name whose id `is_wanted`, with that id.
+/// Returns the newest readable backup, not newer than `not_after`, that contains a topic called `name` whose id
+/// passes `accepts_id`. Also returns that id.
 ///
-/// Clients often create a deleted topic again at once, so the newest backups may have another topic under its name.
+/// Clients often recreate a deleted topic immediately, so the newest backups may contain a different topic with
+/// the same name.
 pub async fn deleted_topic(
     store: &dyn Store,
     names: &[BackupName],
@@ -38,7 +41,8 @@ pub async fn deleted_topic(
     Ok(chosen.and_then(|chosen| id_in(&chosen.backup).map(|id| (chosen, id))))
 }
 
-/// Each topic that had this name in a backup at or before a time, with the newest such backup that has it. The newest comes first.
+/// Returns the id of each topic that was called `name` in a backup not newer than `not_after`, with the newest
+/// such backup that contains it. The result is ordered newest first.
 pub async fn namesakes(
     store: &dyn Store,
     names: &[BackupName],
@@ -81,7 +85,8 @@ async fn newest_that(
     Ok(None)
 }
 
-/// A backup, or why it is damaged or missing. A store that fails is no reason to take an older one.
+/// Loads a backup, with retries. The inner error describes why the backup is damaged or missing. A store
+/// failure is the outer error, because it is no reason to fall back to an older backup.
 async fn load(store: &dyn Store, name: BackupName) -> Result<Result<Backup, String>, StoreError> {
     let mut loaded = backup::load(store, name).await;
     for _ in 1..ATTEMPTS {

@@ -1,4 +1,5 @@
-//! Replays the saved partitions of internal topics with the coordinators' own code, to find what has to change in them.
+//! Replays the saved partitions of internal topics with the coordinators' own code, to determine the repair
+//! records that a restore must append.
 
 use super::LoweredOffset;
 use super::torn::TransactionLog;
@@ -13,9 +14,9 @@ use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 
-/// The state of a partition, as far as its pieces were read.
+/// The coordinator state of one partition, built from the chunks that have been replayed so far.
 pub(super) enum Replay {
-    /// Its records need no repair.
+    /// The partition's records are not replayed, because they need no repair.
     Nothing,
     Groups(Box<GroupDurable>),
     ShareStates(SortedMap<ShareKey, Kept>),
@@ -32,7 +33,7 @@ impl Replay {
         }
     }
 
-    /// Takes the batches of the next piece. Fails with the reason why a coordinator could not load them.
+    /// Replays the batches of the next chunk. The error describes why a coordinator could not load them.
     pub(super) fn batches(&mut self, batches: &Bytes, image: &MetadataImage) -> Result<(), String> {
         if matches!(self, Self::Nothing) {
             return Ok(());
@@ -45,7 +46,7 @@ impl Replay {
                 Self::ShareStates(states) => replay_own::<ShareStateCoordinator>(states, logged),
                 Self::Transactions(log) => logged.record().map_or(Ok(()), |record| log.replay(record, image)),
             };
-            // Coordinators pass over records of types that they do not know.
+            // Coordinators skip records of unknown types.
             if let Err(ReplayError::Malformed(what)) = replayed {
                 return Err(format!("it has {what}"));
             }
@@ -53,19 +54,21 @@ impl Replay {
         Ok(())
     }
 
-    /// Takes a marker that a repair writes. Only groups have transactional records.
+    /// Replays a transaction marker that a repair writes. Only the group coordinator has transactional records.
     pub(super) fn marker(&mut self, marker: &Logged) {
         if let Self::Groups(groups) = self {
-            replay_own::<GroupCoordinator>(groups, marker).expect("a marker has no bytes to read");
+            replay_own::<GroupCoordinator>(groups, marker).expect("a marker has no payload to decode");
         }
     }
 
-    /// The records that make the state fit the partitions of the backup, and the positions that they move.
+    /// Returns the records that make the coordinator state consistent with the backup's partitions, and the
+    /// group offsets that these records lower.
     pub(super) fn repairs(&self, image: &MetadataImage, now: Timestamp) -> (Vec<Record>, Vec<LoweredOffset>) {
         match self {
             Self::Groups(groups) => {
                 let end_of = |name: &str, id: Option<TopicId>, partition: PartitionIndex| {
-                    // An offset of a deleted topic does not count for a later one of its name.
+                    // An offset committed for a deleted topic does not apply to a later topic with the same
+                    // name.
                     let topic = image.topic(name).filter(|topic| id.is_none_or(|id| id == topic.id))?;
                     Some(end_of(image, TopicPartition { topic_id: topic.id, partition }))
                 };
@@ -103,7 +106,7 @@ fn cut_share_states(
     (records, lowered)
 }
 
-/// Where the saved records of a partition end. One that has no pointer begins anew at 0.
+/// Returns the end offset of a partition's saved records. A partition without a pointer restarts at offset 0.
 fn end_of(image: &MetadataImage, partition: TopicPartition) -> Offset {
     image.pointer(partition).map_or(Offset::ZERO, |pointer| pointer.end)
 }

@@ -1,6 +1,7 @@
-//! Copies the objects that a plan names: into another store, or to another topic id.
+//! Copies the objects that a restore plan references to another store or another topic id.
 //!
-//! The sweep judges an object by its name, so each copy gets a name of the cluster that takes it, and the lists are made anew.
+//! Garbage collection classifies an object by its name, so each copy is named for the target cluster, and the
+//! manifests are rebuilt.
 
 use super::partition::PAGE_ENTRIES;
 use super::reader::Reader;
@@ -12,24 +13,24 @@ use crate::store::{Store, StoreError};
 use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
 use highwater_core::tier::{ObjectId, Pointer};
 
-/// Where the objects are, and where they go.
+/// The source store, target store and options for copying the objects of a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Copying<'a> {
-    /// The store that the plan was made from. Nothing is written there, unless it is `to` as well.
+    /// The store from which the plan was made. Nothing is written to it unless it is also `target`.
     pub from: &'a dyn Store,
-    /// The store of the cluster that takes the restore.
+    /// The store of the cluster that is being restored into.
     pub to: &'a dyn Store,
-    /// Those of the plan.
+    /// The options with which the restore was planned.
     pub options: Options,
-    /// Counts what is read.
+    /// The counters for the objects and bytes that the copy reads.
     pub progress: &'a Progress,
 }
 
-/// One partition with records.
+/// The task of copying the objects of one partition that has records.
 struct Job<'a> {
     copying: Copying<'a>,
     plan: &'a Plan,
-    /// Its places in the restoration.
+    /// The index of the topic in the plan's restoration, and the index of the partition within that topic.
     at: (usize, usize),
     from: TopicPartition,
     to: TopicPartition,
@@ -38,14 +39,14 @@ struct Job<'a> {
 }
 
 impl Plan {
-    /// Gives the only topic of the plan another id, so that it can exist beside the topic that it was.
+    /// Assigns a new id to the plan's only topic, so that the restored topic can coexist with the original.
     pub fn rename_topic_id(&mut self, id: TopicId) {
         let [topic] = &mut self.restoration.topics[..] else { panic!("the plan is for one topic") };
         topic.id = id;
     }
 
-    /// Copies all objects, the repairs among them, and makes the restoration name the copies. What cannot be read joins
-    /// [`Plan::damage`], and its copy stands for lost records.
+    /// Copies all objects, including the repair objects, and updates the restoration to reference the copies.
+    /// An unreadable object is added to [`RestorePlan::damage`], and its copy marks the records as lost.
     pub async fn copy(&mut self, copying: Copying<'_>) -> Result<(), StoreError> {
         let jobs = self.jobs(copying);
         let mut damage = Vec::new();
@@ -84,7 +85,7 @@ impl Plan {
         let mut jobs = Vec::new();
         for (topic_at, topic) in self.restoration.topics.iter().enumerate() {
             for (partition_at, (restored, end)) in topic.partitions.iter().zip(&mut ends).enumerate() {
-                assert_eq!(end.topic, topic.name, "the plan and its restoration have one order");
+                assert_eq!(end.topic, topic.name, "the plan and its restoration have the same order");
                 let Some(pointer) = restored.pointer.filter(Pointer::has_records) else { continue };
                 jobs.push(Job {
                     copying,
@@ -119,7 +120,8 @@ impl Job<'_> {
         ObjectId { generation, version, leader_epoch, metadata_offset, random: random.wrapping_add(number) }
     }
 
-    /// The list with the pieces of its pages in their place. A page that cannot be read stays.
+    /// Reads the manifest and replaces each page with the chunk entries that it contains. An unreadable page
+    /// stays as an entry. Returns `None` if the manifest is unreadable, and the damage found.
     async fn read_list(&self) -> Result<(Option<List>, Vec<Damage>), StoreError> {
         let mut reader = self.reader();
         let id = self.pointer.list.expect("the partition has records");

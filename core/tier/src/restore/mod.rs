@@ -1,19 +1,27 @@
-//! Plans how a cluster, or one deleted topic, comes back from a backup.
+//! Plans the restore of a cluster, or of one deleted topic, from a backup.
 //!
-//! ```text
-//!  newest_backup ─▶ plan ─▶ (claim the store) ─▶ Plan::write_repairs ─▶ Controller::plan_restore(Plan::restoration)
-//!                    │ reads only
-//! ```
+//! A restore has these steps:
 //!
-//! A backup of the metadata has a pointer for each saved partition, and the partitions end at different moments. Whatever that leaves
-//! inconsistent is repaired here, in one more piece and list, so brokers need no logic for a restore:
+//! 1. [`newest_backup`] selects a backup.
+//! 2. [`plan`] builds a [`RestorePlan`], and only reads from the store.
+//! 3. The caller takes ownership of the store.
+//! 4. [`RestorePlan::write_repairs`] writes the repair objects.
+//! 5. The caller passes [`RestorePlan::restoration`] to `Controller::plan_restore`.
 //!
-//! - A transaction that is open at a partition's end gets its marker. It was decided before the piece was uploaded, and the piece's
-//!   footer says how. The marker says the same, so each partition stays a prefix of what readers saw.
-//! - Offsets of groups and states of share groups go back to the partitions' ends, and the groups lose their members.
+//! A metadata backup has a pointer for each saved partition, and the partitions end at different points in
+//! time. The plan repairs the resulting inconsistencies with one additional chunk and manifest per partition,
+//! so brokers need no restore logic:
 //!
-//! The lost cluster went on after its last backup, so leader epochs, pointer versions and producer ids leap ahead, once for each
-//! generation between the backup and the new cluster. `__transaction_state` is only read, to name transactions that may be torn.
+//! - A transaction that is open at a partition's end receives its marker. Its outcome was decided before the
+//!   chunk was uploaded, and the chunk's footer records it. The marker has the same outcome, so each partition
+//!   remains a prefix of what consumers saw.
+//! - Committed offsets of groups and share group states are lowered to the partitions' end offsets, and the
+//!   groups' members are removed.
+//!
+//! The lost cluster kept running after its last backup, so leader epochs, pointer versions and producer ids are
+//! advanced by a large step for each generation between the backup and the new cluster. `__transaction_state`
+//! is not restored; it is only read to report transactions that may be torn (restored in only some of their
+//! partitions).
 
 mod choose;
 mod coordinators;
@@ -51,106 +59,113 @@ use highwater_core::time::Timestamp;
 use partition::{Examined, Job};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// How far leader epochs leap for each generation: more elections than a partition has between a backup and a loss.
+/// The amount added to leader epochs for each generation in a restore. It exceeds the number of elections that
+/// a partition can have between a backup and the loss of the cluster.
 pub const LEADER_EPOCH_LEAP: i32 = 100_000;
 
-/// The same for the versions of pointers.
+/// The amount added to the versions of manifest pointers for each generation in a restore, so that they exceed
+/// the versions that the lost cluster used.
 const VERSION_LEAP: u64 = 1_000_000_000;
 
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 
-/// These settings of a topic name brokers of the lost cluster.
+/// Topic settings that a restore drops, because they refer to brokers of the lost cluster.
 const THROTTLED_REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
-/// What comes back.
+/// Selects the part of a backup to restore.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
-    /// All topics, settings, groups, users, ACLs, quotas and schemas.
+    /// Restore all topics, settings, groups, users, ACLs, quotas and schemas.
     Cluster,
-    /// One topic of the backup, under this name.
+    /// Restore the backup's topic with this id under the given name.
     Topic(TopicId, &'a str),
 }
 
-/// How a restore is planned.
+/// The parameters for planning a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The generation of the cluster that takes it.
+    /// The generation of the target cluster.
     pub generation: u32,
-    /// The end of that cluster's metadata log.
+    /// The end offset of the target cluster's metadata log.
     pub metadata_offset: Offset,
-    /// Whether that cluster compacts topics that have no `cleanup.policy`.
+    /// Whether the target cluster compacts topics that have no `cleanup.policy`.
     pub compacts_by_default: bool,
-    /// Whether the brokers download all topics. Otherwise they download the compacted and the internal ones.
+    /// Whether the brokers download all topics. If `false`, they download only compacted and internal topics.
     pub downloads_all: bool,
-    /// Whether every page and piece is read. Otherwise those are that the brokers will download.
+    /// Whether to read and verify every manifest page and chunk. If `false`, this is done only for partitions
+    /// that the brokers will download or that have lost an object.
     pub checks_all: bool,
-    /// The time.
+    /// The current wall-clock time.
     pub now: Timestamp,
-    /// Makes the names of the repairs differ from those of another attempt.
+    /// A random value that makes the names of the repair objects differ from those of other restore attempts.
     pub random: u64,
 }
 
-/// How far [`plan`] is. Another task may read it meanwhile.
+/// Progress counters of [`plan`], which another task may read while it runs.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// How many partitions there are.
+    /// The total number of partitions to examine.
     pub partitions: AtomicU64,
-    /// How many of them are done.
+    /// The number of partitions examined so far.
     pub partitions_done: AtomicU64,
-    /// How many objects were read.
+    /// The number of objects read so far.
     pub objects: AtomicU64,
-    /// Their size.
+    /// The total size of the objects read so far.
     pub bytes: AtomicU64,
 }
 
-/// Where a partition of the backup ends.
+/// Describes where a partition ends in the backup and after the restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionEnd {
-    /// The name that its topic gets.
+    /// The name under which the partition's topic is restored.
     pub topic: String,
-    /// Whether that is an internal topic.
+    /// Whether the partition belongs to an internal topic.
     pub is_internal: bool,
     pub partition: TopicPartition,
-    /// Its pointer in the backup, with the end and its age. Without one, nothing of the partition was saved.
+    /// The partition's pointer in the backup, which includes its end offset and upload time. `None` if nothing
+    /// of the partition was saved.
     pub saved: Option<Pointer>,
-    /// Its pointer in the new cluster, behind the repairs.
+    /// The partition's pointer in the target cluster, after the repairs.
     pub restored: Option<Pointer>,
 }
 
-/// Objects that are not in the store yet, each with its parts.
+/// The objects that a restore must still write to the store, by name. Each value holds the object's bytes in
+/// consecutive parts.
 pub type Repairs = SortedMap<ObjectName, Vec<Bytes>>;
 
-/// A restore that is planned. Nothing is written yet.
+/// A planned restore. Planning writes nothing to the store.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// What the controller is to commit, once the repairs are in the store.
+    /// The metadata that the controller must commit after the repair objects have been written.
     pub restoration: Restoration,
-    /// All partitions, in the order of their topics' names.
+    /// The end of each restored partition, ordered by topic name.
     pub partitions: Vec<PartitionEnd>,
-    /// The topics that were only saved, and come back with `remote.storage.enable=true`.
+    /// The names of the topics that were backed up without being tiered, and are restored with
+    /// `remote.storage.enable=true`.
     pub newly_tiered: Vec<String>,
-    /// The positions of groups that go back.
+    /// The group offsets that the restore lowers to the end of their partitions.
     pub lowered: Vec<LoweredOffset>,
-    /// The transactions that may be in some partitions and not in others, as far as the backup tells.
+    /// The transactions that, according to the backup, may be restored in only some of their partitions.
     pub torn: Vec<TornTransaction>,
-    /// Whether a whole cluster comes back that had transactional ids.
+    /// Whether the restore covers an entire cluster that had transactional ids.
     pub had_transactions: bool,
-    /// The objects that cannot be read. The plan goes around them, so their records are lost.
+    /// The objects that cannot be read. The plan skips them, so their records are lost.
     pub damage: Vec<Damage>,
-    /// The objects of the repairs, each with its parts.
+    /// The chunks, manifest pages and manifests that the repairs add to the store.
     pub repairs: Repairs,
 }
 
 impl Plan {
-    /// Writes the repairs. Nothing points at them until the controller has committed the restoration.
+    /// Writes the repair objects to the store. Nothing references them until the controller has committed the
+    /// restoration.
     pub async fn write_repairs(&self, store: &dyn Store) -> Result<(), StoreError> {
         let puts = self.repairs.iter().map(|(name, parts)| store.put(&name.to_string(), parts.clone()));
         parallel::all(puts).await.map(drop)
     }
 }
 
-/// Plans a restore from this backup. It only reads, and fails only if the store does.
+/// Plans a restore from `backup`. Writes nothing, and fails only if a store request fails.
 pub async fn plan(
     store: &dyn Store,
     backup: &Backup,
@@ -159,7 +174,7 @@ pub async fn plan(
     progress: &Progress,
 ) -> Result<Plan, StoreError> {
     let image: &MetadataImage = &backup.image;
-    // A deleted topic comes back within its own generation.
+    // A deleted topic is restored within its own generation, which still counts as one leap.
     let leaps = options.generation.saturating_sub(backup.name.generation).max(1);
     let topics: Vec<&Topic> = match scope {
         Scope::Cluster => image.topics().map(|topic| &**topic).collect(),
@@ -231,7 +246,8 @@ impl Plan {
                 self.newly_tiered.push(name.clone());
             }
         }
-        // During a reassignment a partition has both the replicas that come and those that go.
+        // During a reassignment, the replica list contains both the replicas being added and those being
+        // removed.
         let replicas = topic
             .partitions
             .iter()
@@ -279,7 +295,8 @@ fn jobs_of<'a>(image: &'a MetadataImage, topic: &'a Topic, options: Options, lea
     jobs
 }
 
-/// Whether the brokers will read a topic from the store, or download it.
+/// Decides whether the brokers will read a restored topic from the store (`Tiered`) or download it
+/// (`Restoring`).
 fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKind {
     let compacts = |policy: &String| list(policy).any(|word| word == "compact");
     let is_compacted = match image.config(&ConfigResource::Topic(topic.id)).get("cleanup.policy") {
@@ -289,7 +306,7 @@ fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKin
                 || image.known_defaults().get("log.cleanup.policy").is_some_and(compacts)
         }
     };
-    // A topic without records in the store has no reason to become a tiered one.
+    // A topic without records in the store does not need to become tiered.
     let needs_store = pointers_of(image, topic).any(|pointer| pointer.has_records() || pointer.is_tiered());
     if options.downloads_all || is_compacted || topic.is_internal() || !needs_store {
         PointerKind::Restoring
@@ -298,9 +315,10 @@ fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKin
     }
 }
 
-/// The first leader epoch of a restored partition. A mirror topic comes back promoted, so that it forgets its source's producers.
+/// Returns the first leader epoch of a restored partition. A mirror topic is restored as promoted, so that it
+/// discards the producer state of its source.
 fn first_epoch(job: &Job<'_>) -> LeaderEpoch {
-    // The backup may lack the last schemas, whose ids restored records and running producers still have.
+    // The backup may lack the latest schemas, whose ids restored records and running producers still use.
     if let Some(epoch) = epoch_after_loss(job.repair_epoch).filter(|_| job.topic.id == SCHEMAS_TOPIC_ID) {
         return epoch;
     }

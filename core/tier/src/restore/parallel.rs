@@ -1,14 +1,14 @@
-//! Several requests to the store at a time, without a runtime.
+//! Runs a bounded number of store requests concurrently, without depending on an async runtime.
 
 use crate::store::StoreError;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
 
-/// How many run at a time. Each may hold a whole piece.
+/// The maximum number of futures that run concurrently. Each may hold an entire chunk in memory.
 const RUNNING_MAX: usize = 8;
 
-/// The results of all these futures in their order, or the first error.
+/// Runs `futures`, at most `RUNNING_MAX` at a time. Returns their results in input order, or the first error.
 pub(super) async fn all<T, F>(futures: impl Iterator<Item = F>) -> Result<Vec<T>, StoreError>
 where
     F: Future<Output = Result<T, StoreError>> + Unpin,

@@ -1,4 +1,4 @@
-//! Reads what the store has of one partition, and plans its repairs.
+//! Examines the stored objects of one partition for a restore, and plans the partition's repairs.
 
 use super::coordinators::Replay;
 use super::reader::{Damage, Reader};
@@ -21,26 +21,28 @@ use highwater_core::tier::{Border, ObjectId, Pointer, PointerKind};
 use highwater_core::time::Timestamp;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The shapes of what a repair writes. Readers take any, so these need not be the cluster's settings.
+/// The batch size for records that a repair writes. Readers accept any batch, block and page size, so these
+/// constants need not match the cluster's settings.
 const BATCH_BYTES: usize = 256 << 10;
 const BLOCK_BYTES: usize = 2 << 20;
 pub(super) const PAGE_ENTRIES: usize = 128;
 
-/// One partition of a restore.
+/// The inputs for planning the restore of one partition.
 pub(super) struct Job<'a> {
     pub(super) image: &'a MetadataImage,
     pub(super) topic: &'a Topic,
     pub(super) partition: TopicPartition,
     pub(super) options: Options,
-    /// The kind of its new pointer.
+    /// The kind of the partition's pointer after the restore.
     pub(super) kind: PointerKind,
-    /// The version of its new pointer.
+    /// The version of the partition's pointer after the restore.
     pub(super) version: u64,
-    /// The epoch of the repairs. The first leader has the next one.
+    /// The leader epoch of the repair batches. The first leader after the restore has a higher epoch.
     pub(super) repair_epoch: LeaderEpoch,
 }
 
-/// What was found out about a partition.
+/// The result of examining one partition for a restore: its new pointer, its repair objects and the findings to
+/// report.
 #[derive(Default)]
 pub(super) struct Examined {
     pub(super) pointer: Option<Pointer>,
@@ -48,11 +50,11 @@ pub(super) struct Examined {
     pub(super) damage: Vec<Damage>,
     pub(super) lowered: Vec<LoweredOffset>,
     pub(super) writers: Vec<Writer>,
-    /// What a partition of `__transaction_state` says.
+    /// The replayed transaction log, if the partition belongs to `__transaction_state`; otherwise empty.
     pub(super) transactions: TransactionLog,
 }
 
-/// A transaction that is open at some offset, and how it has ended later.
+/// A transaction that is open at some offset of a partition, with the marker that later ended it.
 #[derive(Clone, Copy)]
 struct Open {
     producer: Producer,
@@ -85,14 +87,15 @@ impl Job<'_> {
     }
 }
 
+/// The working state for examining one partition that has a pointer in the backup.
 struct Examination<'a> {
     job: &'a Job<'a>,
-    /// The pointer in the backup.
+    /// The partition's pointer in the backup.
     saved: &'a Pointer,
     reader: Reader<'a>,
     replay: Replay,
     found: Examined,
-    /// How many objects the repairs have.
+    /// The number of object ids allocated for repair objects so far.
     ids: u64,
 }
 
@@ -105,7 +108,7 @@ impl Examination<'_> {
         };
         self.found.pointer = Some(match list {
             Some(list) => self.repair(list).await?,
-            // The partition keeps its offsets, so that groups stay where they are.
+            // The partition keeps its end offset, so that the groups' committed offsets stay valid.
             None => Pointer::empty(version, kind, self.saved.end),
         });
         self.found.damage = self.reader.damage;
@@ -115,7 +118,7 @@ impl Examination<'_> {
         Ok(self.found)
     }
 
-    /// The new pointer of a partition with records.
+    /// Plans the repairs of a partition that has records, and returns its new pointer.
     async fn repair(&mut self, mut list: List) -> Result<Pointer, StoreError> {
         let Job { kind, version, options, .. } = *self.job;
         let stored = list.entries.clone();
@@ -148,15 +151,16 @@ impl Examination<'_> {
         Ok(list.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
     }
 
-    /// Reads every page and piece.
+    /// Reads and verifies every manifest page and chunk of the partition.
     ///
-    /// A broker would wait for ever to download a damaged piece, so the list of a partition that is downloaded gets a stand-in for
-    /// each. In a tiered partition they stay: readers get an error for their offsets alone, and the object may be put back.
+    /// A broker would wait forever to download a damaged chunk, so if the partition will be downloaded, each
+    /// damaged chunk is replaced with a placeholder in the manifest. In a tiered partition, damaged chunks
+    /// stay: readers receive an error only for those offsets, and an operator may put the object back.
     async fn read_all(&mut self, list: &mut List) -> Result<(), StoreError> {
         let is_downloaded = self.job.kind == PointerKind::Restoring;
         let mut unread: Vec<Entry> = list.entries.iter().rev().copied().collect();
         let mut pieces = Vec::new();
-        // What a broker knows that has downloaded `pieces`.
+        // The producer state that a broker has after it has downloaded `chunks`.
         let mut border = Border::empty(list.entries[0].start);
         while let Some(entry) = unread.pop() {
             if entry.end <= self.saved.start {
@@ -194,10 +198,12 @@ impl Examination<'_> {
         Ok(())
     }
 
-    /// The transactions that are open behind some of these entries, and how they have ended.
+    /// Returns the transactions that are open in `producers`, each with its outcome according to the chunk
+    /// footers under `entries`.
     ///
-    /// Only a piece with records of a transaction is sure to tell: a later one may be from a replica that began behind them. Without
-    /// that piece nobody knows, and the transaction is aborted.
+    /// Only a chunk that contains records of a transaction reliably records its outcome: a later chunk may come
+    /// from a replica whose log started after those records. If that chunk is unavailable, the outcome is
+    /// unknown and the transaction is aborted.
     async fn open_at(&mut self, producers: &Producers, entries: &[Entry]) -> Result<Vec<Open>, StoreError> {
         let mut open = Vec::new();
         for (id, producer) in producers.iter().collect::<Vec<_>>() {
@@ -229,9 +235,10 @@ impl Examination<'_> {
         self.reader.note_damage(entry.name(self.job.partition), entry.start..entry.end, fault);
     }
 
-    /// A piece in the place of a damaged one. It ends the transactions that are open before it, whose markers may be lost with it.
+    /// Creates a chunk that replaces a damaged one. It ends the transactions that are open before the damaged
+    /// chunk, because their markers may have been lost with it.
     fn stand_in(&mut self, damaged: &Entry, mut open: Vec<Open>, border: &mut Border) -> Entry {
-        // A piece cannot have had more markers than offsets.
+        // The damaged chunk cannot have contained more markers than offsets.
         open.truncate(usize::try_from(damaged.end.0 - damaged.start.0).unwrap_or(usize::MAX));
         if open.is_empty() {
             return self.add_piece(Piece::lost(damaged.start, damaged.end));
@@ -242,7 +249,8 @@ impl Examination<'_> {
         self.add_piece(piece)
     }
 
-    /// The markers that end these transactions. A coordinator of the partition hears of them.
+    /// Builds the marker batches that end the `open` transactions, and replays the markers into the partition's
+    /// coordinator state.
     fn markers(&mut self, open: &[Open]) -> Vec<ValidBatch> {
         let number =
             TransactionNumber { coordinator_epoch: LeaderEpoch(0), number: TransactionNumber::UNNUMBERED };
@@ -254,7 +262,8 @@ impl Examination<'_> {
         batches
     }
 
-    /// The time of what a repair writes. It is that of the newest record, so that the partition does not look newer than it is.
+    /// Returns the timestamp for repair batches: the partition's largest timestamp, so that the partition does
+    /// not appear newer than it is, or the current time if there is none.
     fn timestamp(&self) -> Timestamp {
         if self.saved.max_timestamp.0 >= 0 { self.saved.max_timestamp } else { self.job.options.now }
     }
@@ -279,7 +288,8 @@ impl Examination<'_> {
     }
 }
 
-/// A piece from `start` on whose batches begin at `first`, with the markers of `open` in front. The border moves behind it.
+/// Builds a chunk that covers the offsets from `start` and whose batches start at `first`. `batches` must start
+/// with the markers of `open`. Advances `producer_snapshot` to the chunk's end.
 fn piece_of(
     start: Offset,
     first: Offset,
@@ -295,7 +305,7 @@ fn piece_of(
         bytes.extend_from_slice(stamped.head());
         bytes.extend_from_slice(stamped.rest());
         next = stamped.header.next_offset();
-        // A border refuses a batch only behind damage, which is noted already.
+        // The snapshot rejects a batch only after damage, which has already been recorded.
         if !border.observe(&stamped.header, stamped.content) {
             border.end = next;
         }
@@ -319,7 +329,7 @@ fn batches_of(records: &[Record], timestamp: Timestamp) -> Vec<ValidBatch> {
         if builders.last().is_none_or(|builder| builder.size_bytes() >= BATCH_BYTES) {
             builders.push(Builder::new(Codec::None));
         }
-        let builder = builders.last_mut().expect("one was just added");
+        let builder = builders.last_mut().expect("a builder was just added");
         builder.push(timestamp, Some(&record.key), record.value.as_deref(), &[]);
     }
     builders.into_iter().map(Builder::build).collect()

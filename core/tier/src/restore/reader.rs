@@ -1,4 +1,4 @@
-//! Reads and checks the objects of one partition.
+//! Reads and verifies the stored objects of one partition for a restore, and records the damage that it finds.
 
 use super::{Progress, Repairs};
 use crate::list::{Entry, List, Page, entry_at};
@@ -13,18 +13,19 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How often an object is read before it counts as damaged. Bytes can also go wrong on their way.
+/// The number of attempts to read an object before it counts as damaged. Retries are needed because bytes can
+/// also be corrupted in transit.
 pub(super) const ATTEMPTS: usize = 3;
 
-/// An object of a backup that is missing or cannot be read.
+/// An object of a backup that is missing or cannot be read, with the offsets that are affected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// The offsets that cannot be read without it.
+    /// The offsets that cannot be read without the object.
     pub offsets: Range<Offset>,
     pub object: ObjectName,
-    /// What is wrong with it.
+    /// A description of the damage, for the operator.
     pub why: String,
 }
 
@@ -40,10 +41,11 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Each method gives `None` for an object that is damaged or missing, and notes that.
+/// Reads and verifies the stored objects of one partition. For a damaged or missing object, each read method
+/// returns `None` and adds an entry to `damage`.
 pub(super) struct Reader<'a> {
     pub(super) store: &'a dyn Store,
-    /// Objects that are read as if the store had them.
+    /// Planned repair objects that are not in the store yet. The reader serves them from memory.
     pub(super) unwritten: &'a Repairs,
     pub(super) progress: &'a Progress,
     pub(super) topic: &'a str,
@@ -64,24 +66,25 @@ impl Reader<'_> {
         .await
     }
 
-    /// The batches of a piece, and its footer.
+    /// Reads and verifies a chunk, and returns its batches and its footer.
     pub(super) async fn piece(&mut self, entry: &Entry) -> Result<Option<(Bytes, Footer)>, StoreError> {
         let decode = |object: &Bytes| {
             let batch_bytes = usize::try_from(entry.bytes).unwrap_or(usize::MAX);
             let (batches, footer) = object.split_at_checked(batch_bytes).ok_or(FormatError::Checksum)?;
             let footer = Footer::decode(footer, entry)?;
             for block in &footer.blocks {
-                // The footer has checked that its blocks add up to the entry's size.
+                // Decoding the footer has verified that its blocks add up to the entry's size.
                 block.check(&batches[block.position as usize..][..block.bytes as usize])?;
             }
             Ok((object.slice(..batch_bytes), footer))
         };
-        // One byte more shows an object that is too long, without reading all of it.
+        // Requesting one extra byte detects an object that is too long without reading all of it.
         let range = 0..entry.footer_range().end.saturating_add(1);
         self.read(entry.name(self.partition), Some(range), entry.start..entry.end, &decode).await
     }
 
-    /// The footer of the piece below these entries that has an offset. `None` also if that piece has expired.
+    /// Reads the footer of the chunk that contains `offset`, descending from `entries` through manifest pages.
+    /// Returns `None` if an object is damaged or missing, or if the chunk has expired.
     pub(super) async fn footer_at(
         &mut self,
         entries: &[Entry],
@@ -92,10 +95,10 @@ impl Reader<'_> {
         };
         while !entry.is_piece() {
             let Some(page) = self.page(&entry).await? else { return Ok(None) };
-            entry = *entry_at(&page.entries, offset).expect("a page has the offsets of its entry");
+            entry = *entry_at(&page.entries, offset).expect("a page covers the offsets of its entry");
         }
         let (name, offsets) = (entry.name(self.partition), entry.start..entry.end);
-        // A range is never empty.
+        // The extra byte ensures that the requested range is never empty.
         let range = entry.bytes..entry.footer_range().end.saturating_add(1);
         self.read(name, Some(range), offsets, &|bytes| Footer::decode(bytes, &entry)).await
     }
@@ -117,7 +120,7 @@ impl Reader<'_> {
     ) -> Result<Option<T>, StoreError> {
         if let Some(parts) = self.unwritten.get(&name) {
             return Ok(Some(
-                decode(&parts.concat().into()).expect("a repair is read whole, and as it was made"),
+                decode(&parts.concat().into()).expect("an unwritten repair object is read in full and is intact"),
             ));
         }
         let mut attempts_left = ATTEMPTS;

@@ -1,4 +1,5 @@
-//! What a restore was asked for. A second run reads it, so that it says "done" only of the same request.
+//! The receipt that a restore stores to record its parameters. A repeated run reads it, and reports the restore
+//! as already done only if the parameters match.
 
 use crate::backup::BackupName;
 use crate::sealed::{self, Tag};
@@ -9,35 +10,37 @@ use serde::{Deserialize, Serialize};
 
 const TAG: Tag = *b"HWrc";
 
-/// See the [module](self). That of a topic is the body of its [hold](crate::garbage::Hold).
+/// The stored parameters of a restore; see the [module](self). The receipt of a topic restore is the body of
+/// its [hold](crate::garbage::RestoreHold).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The backup; `None` where a cluster has taken its store back, and restored nothing.
+    /// The backup that was restored; `None` if a cluster reclaimed its store without restoring anything.
     pub backup: Option<BackupName>,
-    /// Whether a time has chosen the backup.
+    /// Whether the operator selected the backup by a point in time.
     pub was_chosen_by_time: bool,
-    /// The name that the topic had.
+    /// The topic's name in the backup; `None` for a cluster restore.
     pub topic: Option<String>,
-    /// The store that was only read.
+    /// The read-only source store, if the restore copied its objects from another store.
     pub copied_from: Option<String>,
-    /// Whether all records were downloaded.
+    /// Whether the restore made the brokers download all records.
     pub downloads_all: bool,
-    /// The settings that topics were given.
+    /// The settings that the restore applied to the restored topics.
     pub settings: ConfigMap,
 }
 
 impl Receipt {
-    /// The name of the receipt of a whole cluster.
+    /// Returns the object name of the receipt for a cluster restore into `generation`.
     pub fn name(generation: u32) -> String {
         format!("restores/{generation:04}")
     }
 
-    /// Writes it under a name.
+    /// Writes the receipt to the store as the object `name`.
     pub async fn write(&self, store: &dyn Store, name: &str) -> Result<(), StoreError> {
         store.put(name, vec![sealed::seal(TAG, self)]).await
     }
 
-    /// `None` if there is none that can be read: earlier releases wrote none.
+    /// Reads the receipt in the object `name`. Returns `None` if it is missing or unreadable; earlier releases
+    /// wrote no receipts.
     pub async fn read(store: &dyn Store, name: &str) -> Result<Option<Self>, StoreError> {
         let bytes = match store.get(name, None).await {
             Err(error) if error.kind == StoreErrorKind::NotFound => Bytes::new(),

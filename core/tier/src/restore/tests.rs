@@ -1,4 +1,5 @@
-//! From a lost cluster's store, through the plan, into the controller of a new one.
+//! Fixtures for restore tests, which plan a restore from a lost cluster's store and apply it to the controller
+//! of a new cluster.
 
 mod cluster;
 mod records;
@@ -26,10 +27,10 @@ const OPTIONS: Options = Options {
     random: 0,
 };
 
-/// When the tests' records were written and uploaded.
+/// The time at which the tests' records are written and uploaded.
 const THEN: Timestamp = Timestamp(1000);
 
-/// What a lost cluster has left.
+/// The object store and metadata that remain of a lost cluster.
 #[derive(Default)]
 struct Lost {
     store: MemoryStore,
@@ -66,7 +67,8 @@ impl Lost {
         self.add(&Record::Config { resource, name: name.to_owned(), value: Some(value.to_owned()) });
     }
 
-    /// Uploads the first `saved` batches of a log, each as a piece, with pages of two entries. Gives the pieces.
+    /// Uploads the first `saved` batches of `log`, one chunk per batch, with two entries per manifest page.
+    /// Returns the chunks' manifest entries.
     fn save(&mut self, partition: TopicPartition, log: &[ValidBatch], saved: usize) -> Vec<Entry> {
         let mut producers = Producers::new();
         let mut stamped = Vec::new();
@@ -116,7 +118,7 @@ impl Lost {
         self.plan_of(Scope::Cluster, options)
     }
 
-    /// Plans, which must write nothing, and then writes the repairs.
+    /// Plans a restore, asserts that planning wrote nothing, and then writes the repair objects.
     fn plan_of(&self, scope: Scope<'_>, options: Options) -> Plan {
         let name = BackupName { generation: 0, offset: self.image.offset(), time: THEN };
         let backup = Backup { name, image: self.image.clone() };
@@ -131,7 +133,7 @@ impl Lost {
         finish(self.store.get(&name.to_string(), None)).unwrap()
     }
 
-    /// What a broker reads that follows the new pointer of a partition.
+    /// Returns the records and markers that a broker would read through the partition's restored pointer.
     fn restored(&self, plan: &Plan, partition: TopicPartition) -> Vec<Logged> {
         let pointer = pointer_in(plan, partition);
         let list =
@@ -160,7 +162,7 @@ fn producer(id: i64) -> Producer {
     Producer { id: ProducerId(id), epoch: ProducerEpoch(0) }
 }
 
-/// A batch of one record, in the transaction of a producer or in none.
+/// Builds a batch of one record. The batch is transactional if `transactional_producer` gives a producer id.
 fn batch(key: &[u8], value: &[u8], transaction_of: Option<i64>) -> ValidBatch {
     let mut builder = Builder::new(Codec::None);
     if let Some(Producer { id, epoch }) = transaction_of.map(producer) {

@@ -1,8 +1,11 @@
-//! Which transactions a restore may have in some partitions and not in others.
+//! Detects transactions that a restore may tear, which means restoring them in some of their partitions but not
+//! in others.
 //!
-//! `__transaction_state` has the partitions and the times of each transaction, which are compared with the times at which those
-//! partitions end. For the time after its own end, the lists tell: each names the transactions in whose middle it ends, and when
-//! each producer last wrote there. Nobody knows a late transaction that went to a partition which has not seen its producer before.
+//! `__transaction_state` records the partitions and times of each transaction, which are compared with the
+//! times at which the saved partitions end. For the time after the end of `__transaction_state` itself, the
+//! manifests provide the evidence: each lists the transactions that are open at its end, and when each producer
+//! last wrote to the partition. A later transaction cannot be detected in a partition to which its producer had
+//! never written before.
 
 use super::partition::Job;
 use highwater_core::batch::Marker;
@@ -16,17 +19,19 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::Message;
 use highwater_protocol::messages::{TransactionLogKey, TransactionLogValue};
 
-/// The transactions of one producer that may be torn.
+/// Describes the transactions of one producer that a restore may have recovered in only some of their
+/// partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTransaction {
-    /// Its transactional id, if the backup has that.
+    /// The producer's transactional id, if the backup contains it.
     pub transactional_id: Option<String>,
     pub producer_id: ProducerId,
-    /// How many transactions are known to be at risk. Later ones of the producer may be, too.
+    /// The number of transactions that are known to be at risk. Later transactions of the producer may be torn
+    /// too.
     pub transactions: u64,
-    /// When the first of them began, if the backup has that.
+    /// The start time of the first transaction at risk, if the backup contains it.
     pub since: Option<Timestamp>,
-    /// The topics and partitions that may lack records of them.
+    /// The partitions, as topic name and index, that may lack records of these transactions.
     pub partitions: SortedSet<(String, PartitionIndex)>,
 }
 
@@ -42,16 +47,17 @@ impl TornTransaction {
     }
 }
 
-/// What a partition of `__transaction_state` says, as far as it was read.
+/// The state built by replaying a partition of `__transaction_state`: transactional ids and transactions that
+/// may be torn.
 #[derive(Default)]
 pub(super) struct TransactionLog {
     ids: SortedMap<ProducerId, String>,
-    /// The transactions that are not decided yet.
+    /// The undecided transactions that may be torn, by producer.
     ongoing: SortedMap<ProducerId, AtRisk>,
     torn: SortedMap<ProducerId, TornTransaction>,
 }
 
-/// One transaction that may be torn.
+/// A transaction that may be torn, with its start time and the partitions that may lack its records.
 struct AtRisk {
     started: Timestamp,
     may_lack: Vec<(String, PartitionIndex)>,
@@ -85,7 +91,8 @@ impl TransactionLog {
     }
 }
 
-/// Whether one partition may have records of a transaction while another lacks some. Its markers were written after `decided`.
+/// Returns `Some` if one partition may contain records of the transaction while another lacks some. The
+/// transaction's markers were written after `decided`.
 fn at_risk(state: &TransactionLogValue, decided: Timestamp, image: &MetadataImage) -> Option<AtRisk> {
     let started = Timestamp(state.transaction_start_timestamp_ms);
     let mut may_have = Vec::new();
@@ -97,7 +104,8 @@ fn at_risk(state: &TransactionLogValue, decided: Timestamp, image: &MetadataImag
             if pointer.is_some_and(|pointer| pointer.uploaded_at >= started) {
                 may_have.push((topic.name.to_string(), index));
             }
-            // A marker has the broker's time, so a partition that has it has both times behind the decision.
+            // A marker carries the broker's time. If a partition contains the marker, neither its upload time
+            // nor its largest timestamp is before the decision.
             if pointer.is_none_or(|pointer| pointer.uploaded_at.min(pointer.max_timestamp) < decided) {
                 may_lack.push((topic.name.to_string(), index));
             }
@@ -114,25 +122,27 @@ fn count(torn: &mut SortedMap<ProducerId, TornTransaction>, producer_id: Produce
     of_producer.partitions.extend(risk.may_lack);
 }
 
-/// A producer that a partition's list remembers.
+/// A producer's latest activity in one partition, according to the producer snapshot in the partition's
+/// manifest.
 pub(super) struct Writer {
     pub(super) id: ProducerId,
-    /// The time of its last batch or marker there.
+    /// The timestamp of the producer's last batch or marker in the partition.
     pub(super) wrote_at: Timestamp,
-    /// Whether the partition ends in the middle of a transaction that it has committed.
+    /// Whether the saved partition ends in the middle of a transaction that the producer committed.
     pub(super) is_cut_off: bool,
 }
 
-/// What all partitions say.
+/// Collects evidence from all partitions of a backup to determine which transactions may be torn.
 #[derive(Default)]
 pub(super) struct Witnesses<'a> {
     log: TransactionLog,
-    /// For each transactional producer, when its partition of `__transaction_state` was last uploaded.
+    /// For each transactional producer, the time at which its partition of `__transaction_state` was last
+    /// uploaded.
     logged_until: SortedMap<ProducerId, Timestamp>,
     writes: SortedMap<ProducerId, Vec<Write<'a>>>,
 }
 
-/// What one partition has of a producer.
+/// A producer's latest activity in one partition, with the partition's identity and upload time.
 struct Write<'a> {
     topic: &'a str,
     index: PartitionIndex,
@@ -141,7 +151,8 @@ struct Write<'a> {
 }
 
 impl<'a> Witnesses<'a> {
-    /// Takes what one partition says: as a part of `__transaction_state`, and by the producers of its list.
+    /// Adds the evidence of one partition: its replayed `log` if it belongs to `__transaction_state`, and the
+    /// producers in its manifest.
     pub(super) fn add(&mut self, job: &Job<'a>, log: TransactionLog, writers: Vec<Writer>) {
         let Some(&Pointer { uploaded_at, .. }) = job.image.pointer(job.partition) else { return };
         self.logged_until.extend(log.ids.keys().map(|id| (*id, uploaded_at)));

@@ -1,4 +1,5 @@
-//! The jobs that bring a replica its border, and that let uploaded segments leave its disk.
+//! The uploader jobs that install a manifest's producer snapshot in a replica, and that delete uploaded
+//! segments from the local disk.
 
 use super::proposal::{get_list, read_list};
 use super::{Failure, Job, Local, Step, Task};
@@ -9,7 +10,8 @@ use highwater_core::tier::{Border, Pointer};
 use highwater_core::time::Now;
 use std::sync::Arc;
 
-/// What an input from the uploader may change of a replica.
+/// The offsets of a replica that an input from the uploader can change. Comparing them shows whether the
+/// replica applied the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Standing {
     start: Offset,
@@ -27,7 +29,8 @@ impl Standing {
     }
 }
 
-/// Hands one input to the replica. A replica that ignores it, perhaps because its disk is busy, gets it again after a pause.
+/// A job that passes one input to the replica. If the replica ignores the input, for example because its disk
+/// is busy, a new job repeats it after a backoff.
 #[derive(Debug)]
 pub(super) struct InputJob {
     input: Option<Input>,
@@ -54,16 +57,19 @@ impl Job for InputJob {
     }
 }
 
-/// Reads the border of the pointer's list, keeps it on the disk, and hands it to the replica.
+/// A job that reads the producer snapshot from the pointer's manifest, persists it on the local disk, and
+/// passes it to the replica.
 #[derive(Debug)]
 pub(super) struct BorderJob {
     partition: TopicPartition,
     pointer: Pointer,
-    /// The segments before it go afterwards.
+    /// If set, the local segments before this offset are deleted once the replica has the snapshot.
     deletes_before: Option<Offset>,
     stage: Stage,
 }
 
+/// The stages of a [`ProducerSnapshotJob`], in order: `Loading` reads the manifest, `Persisting` writes the
+/// snapshot to disk, `Persisted` passes it to the replica, and `Delivered` checks that the replica accepted it.
 #[derive(Debug)]
 enum Stage {
     Loading,

@@ -1,4 +1,4 @@
-//! Which job is due, from the pointer, the log and the settings alone.
+//! Selects the uploader's next job from the manifest pointer, the log and the settings.
 
 use super::border::{BorderJob, InputJob};
 use super::download::Download;
@@ -17,10 +17,12 @@ use highwater_core::tier::{Pointer, PointerKind};
 use highwater_core::time::{Instant, Now};
 use std::time::Duration;
 
-/// How soon a leader looks again at records that are not stable yet. Nothing wakes it when they become so.
+/// The interval at which a leader polls records that are not stable yet. No event wakes the uploader when the
+/// last stable offset advances.
 const STABLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The first job that is due and not paused, or else when to look again.
+/// Returns the first job that is due and not backing off. If there is none, the error holds the conditions on
+/// which the uploader should run again.
 pub(super) fn choose(
     now: Now,
     local: &Local<'_>,
@@ -49,6 +51,7 @@ pub(super) fn choose(
     Err(choice.rest)
 }
 
+/// Evaluates which jobs are due, and accumulates the conditions on which the uploader should run again.
 struct Choice<'a> {
     now: Now,
     local: &'a Local<'a>,
@@ -66,7 +69,8 @@ impl Choice<'_> {
         self.look_again_at(self.now.mono + pause);
     }
 
-    /// The leader epoch, once this leader knows what is committed.
+    /// Returns the leader epoch if this replica leads and knows its high watermark. Schedules a poll while the
+    /// high watermark is unknown.
     fn settled_epoch(&mut self) -> Option<LeaderEpoch> {
         let Role::Leader(leader) = self.local.replica.role() else { return None };
         if leader.high_watermark == HighWatermark::Unknown {
@@ -76,7 +80,7 @@ impl Choice<'_> {
         Some(leader.leader_epoch)
     }
 
-    /// A change of the pointer that needs no new object.
+    /// Returns a job for a pointer change that needs no new object, if such a change is due.
     fn pointing(&mut self) -> Option<Box<dyn Job>> {
         let Local { replica, rules, generation, .. } = *self.local;
         let (leader_epoch, pointer) = (replica.leader_epoch()?, *replica.pointer());
@@ -84,7 +88,7 @@ impl Choice<'_> {
         let nothing = |kind, start| Pointer::empty(version, kind, start);
         let start = replica.log_start();
         let follows_start = rules.tiers || pointer.is_tiered() || pointer.has_records();
-        // A node that cannot reach its store may be set up wrongly. That must not end a backup.
+        // A node that cannot reach its store may be misconfigured. That must not cause a backup to be dropped.
         let drops_backup = pointer.has_records() && !rules.keeps_objects && generation.is_some();
         let next = match pointer.kind {
             PointerKind::Restoring if !self.can_do_without_store() => return None,
@@ -103,10 +107,11 @@ impl Choice<'_> {
         Some(Box::new(Proposal::new(leader_epoch, next)))
     }
 
-    /// Whether every replica that may be elected has come as far as the pointer. Until then, only the pointer keeps such a replica
-    /// from giving the store's offsets to other records.
+    /// Returns whether every replica that could be elected has caught up with the pointer. Until then, only the
+    /// pointer prevents such a replica from assigning the stored offsets to different records.
     ///
-    /// The high watermark does not tell: a leader that has started over knows it before any follower has fetched.
+    /// The high watermark cannot be used for this: a leader that has restarted its log knows it before any
+    /// follower has fetched.
     fn can_do_without_store(&mut self) -> bool {
         let replica = self.local.replica;
         let Role::Leader(leader) = replica.role() else { return false };
@@ -114,7 +119,7 @@ impl Choice<'_> {
         let is_there =
             |(broker, end): &(BrokerId, Offset)| *end >= needed && leader.maximal_isr().contains(broker);
         let have_all_come = leader.follower_ends().filter(is_there).count() + 1 == leader.maximal_isr().len();
-        // Below the minimum, replicas outside of the ISR may be elected.
+        // If the ISR is below its minimum size, replicas outside the ISR may be elected.
         let can = have_all_come && leader.may_commit(replica.settings());
         if !can {
             self.look_again_soon();
@@ -122,7 +127,8 @@ impl Choice<'_> {
         can
     }
 
-    /// Whether replicas can rely on the backup as it is. For a log that was compacted once, see [`UploadPlan::kind`].
+    /// Returns whether the existing backup can become the tiered log on which replicas rely. For a log that has
+    /// been compacted, see [`UploadPlan::pointer_kind`].
     fn backup_can_become_tier(&mut self) -> bool {
         let Local { replica, rules, log, generation, .. } = *self.local;
         let pointer = replica.pointer();
@@ -132,13 +138,14 @@ impl Choice<'_> {
         is_wanted && is_sound && ends_safely && self.settled_epoch().is_some()
     }
 
-    /// What brings the replica in line with the pointer.
+    /// Returns a job that brings the replica in line with the pointer, if one is due.
     fn following(&self) -> Option<Box<dyn Job>> {
         let replica = self.local.replica;
         let pointer = *replica.pointer();
         match replica.tier_need() {
             Some(TierNeed::Border) => return Some(Box::new(BorderJob::new(replica, None))),
-            // The records are lost in the store, too. Only a restore waits until somebody puts the objects back.
+            // The records are lost in the store too. Only a restore waits for an operator to put the objects
+            // back.
             Some(TierNeed::Batches(_))
                 if pointer.kind == PointerKind::Saved && self.wishes.is_broken(&pointer) =>
             {
@@ -150,7 +157,7 @@ impl Choice<'_> {
         }
         let joins_disk = pointer.is_tiered() && replica.local_start() <= pointer.end;
         if joins_disk && pointer.start.min(replica.high_watermark()) > replica.log_start() {
-            // When the pointer came, the high watermark held the log start back.
+            // When the pointer arrived, the high watermark prevented the log start offset from advancing.
             return Some(Box::new(InputJob::new(replica, Input::Pointer(pointer))));
         }
         let before = self.local_cut()?;
@@ -160,7 +167,8 @@ impl Choice<'_> {
         Some(Box::new(BorderJob::new(replica, Some(before))))
     }
 
-    /// Up to where local retention lets uploaded segments go.
+    /// Returns the offset before which local retention allows uploaded segments to be deleted, or `None` if no
+    /// segment can be deleted.
     fn local_cut(&self) -> Option<Offset> {
         let Local { replica, rules, log, ageing_time, is_disk_short, .. } = *self.local;
         let (pointer, mut limits) = (replica.pointer(), rules.local_retention?);
@@ -171,7 +179,7 @@ impl Choice<'_> {
             return None;
         }
         if is_disk_short {
-            // The active segment stays.
+            // Delete every uploaded segment except the active one.
             limits.size_bytes_max = Some(1);
         }
         let bound = pointer.end.min(replica.high_watermark());
@@ -213,7 +221,7 @@ impl Choice<'_> {
         }
         let (from, until) = (first_pending(replica), until.min(self.lag_bound().max(self.wishes.until)));
         if pointer.has_records() && from != pointer.end {
-            // The log start has passed the pointer, which follows it first.
+            // The log start offset has passed the pointer's end, so the pointer must be updated first.
             return None;
         }
         let ready_bytes =
@@ -225,24 +233,26 @@ impl Choice<'_> {
         Some(Box::new(Upload::new(self.now, self.local, author, plan)))
     }
 
-    /// Whether the backup has other records than the log, or twice as many bytes as compaction has left of them.
+    /// Returns whether the backup must be rewritten: it has diverged from the log, or is more than twice as
+    /// large as the same range after compaction.
     fn backup_is_outdated(&self) -> bool {
         let Local { replica, log, .. } = *self.local;
         let pointer = replica.pointer();
         if !replica.agrees_with_pointer() {
-            // The epoch of the last uploaded record may be lost with that record. The backup is then the only copy.
+            // The epoch of the last uploaded record may have been lost with that record. The backup is then the
+            // only copy.
             return !has_hole_from(replica, pointer.end.plus(-1));
         }
         if has_hole_from(replica, replica.log_start()) {
             return false;
         }
-        // Pieces before the start are not counted: they go by expiry.
+        // Chunks before the start offset would distort the comparison, so wait until expiry has removed them.
         let has_expired_piece = pointer.oldest.end <= pointer.start;
         let kept_bytes = || log.bytes_from(replica.local_start()).saturating_sub(log.bytes_from(pointer.end));
         log.was_cleaned() && !has_expired_piece && pointer.bytes > 2 * kept_bytes()
     }
 
-    /// Up to where `remote.copy.lag.*` lets records go.
+    /// Returns the offset up to which `remote.copy.lag.*` allows records to be uploaded.
     fn lag_bound(&self) -> Offset {
         let Local { replica, rules, log, ageing_time, is_disk_short, .. } = *self.local;
         let is_held_back = |_: &RetentionLimits| !is_disk_short && !log.was_cleaned();
@@ -251,7 +261,9 @@ impl Choice<'_> {
         retention(&log.segments(), start, bound, ageing_time, limits).map_or(start, |cut| cut.log_start)
     }
 
-    /// Records go when they fill a piece, when their segment is finished, or when the last upload is an interval ago.
+    /// Returns whether to upload now: the records fill a chunk, their segment is closed, the upload interval
+    /// has elapsed, or a request, the copy lag or local retention calls for it. Otherwise schedules the next
+    /// wakeup.
     fn is_upload_due(&mut self, from: Offset, until: Offset, ready_bytes: u64) -> bool {
         let Local { replica, rules, log, .. } = *self.local;
         let piece_bytes = rules.piece_bytes as u64;
@@ -264,9 +276,9 @@ impl Choice<'_> {
             }
             return false;
         }
-        // The active segment begins where the last finished one ends.
+        // The active segment starts where the last closed segment ends.
         let finished_end = log.segments().last().map_or(from, |active| active.base_offset);
-        // A restored record cannot be read without its schema.
+        // Upload schemas without delay, because a restored record cannot be read without its schema.
         let has_schemas = replica.partition().topic_id == SCHEMAS_TOPIC_ID;
         let interval = if has_schemas { Duration::ZERO } else { rules.interval };
         let waits_for = time_to_upload(replica, interval, self.now);
@@ -280,12 +292,13 @@ impl Choice<'_> {
         if finished_end > until {
             self.look_again_soon();
         }
-        // The last stable offset trails the log's end, so the exact rest would bring a turn for every batch.
+        // The last stable offset trails the log end, so using the exact remainder would wake the uploader for
+        // every batch.
         self.rest.after_bytes = Some((piece_bytes - ready_bytes).max(piece_bytes / 8));
         false
     }
 
-    /// Whether local retention would delete records from `from` on if they were uploaded.
+    /// Returns whether local retention would delete records at or after `from` if they were uploaded.
     fn is_wanted_off_the_disk(&self, from: Offset) -> bool {
         let Local { replica, rules, log, ageing_time, .. } = *self.local;
         let Some(limits) = rules.local_retention else { return false };
@@ -294,13 +307,14 @@ impl Choice<'_> {
     }
 }
 
-/// How long new records still wait for more. The time of the last upload is in the pointer, so a new leader does not wait anew.
+/// Returns how much longer new records wait to be batched into a chunk. The pointer stores the time of the last
+/// upload, so a new leader does not restart the interval.
 fn time_to_upload(replica: &Replica, interval: Duration, now: Now) -> Duration {
     let pointer = replica.pointer();
     if !pointer.has_records() {
         return Duration::ZERO;
     }
-    // A clock that was set back must not hold up the upload.
+    // A clock that was set back must not delay the upload.
     let since = u64::try_from(now.wall.ms_since(pointer.uploaded_at)).map_or(interval, Duration::from_millis);
     interval.saturating_sub(since)
 }

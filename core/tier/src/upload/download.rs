@@ -1,4 +1,5 @@
-//! After a restore or a loss, the replica that is elected copies the backup into its log, block by block, before it leads.
+//! The download job. After a restore or a data loss, the elected replica copies the backup into its log, block
+//! by block, before it starts to lead.
 
 use super::proposal::{get_list, read_list};
 use super::{DISK_PAUSE, Failure, Job, Local, Step, Task};
@@ -13,20 +14,21 @@ use highwater_core::tier::{Pointer, PointerKind};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
 
-/// A download from where the log ends.
+/// A job that downloads the backup's records, starting at the end of the local log.
 #[derive(Debug)]
 pub(super) struct Download {
     partition: TopicPartition,
     pointer: Pointer,
-    /// What is still to come, in order; none before the list is read.
+    /// The manifest entries that remain to be downloaded, in offset order; `None` until the manifest has been
+    /// read.
     entries: Option<VecDeque<Entry>>,
-    /// The epochs of the list, until the log was compared with them.
+    /// The manifest's leader epochs, until the local log has been checked against them for divergence.
     epochs: Option<Epochs>,
-    /// The blocks of the first entry that are still to come, once its footer is read.
+    /// The blocks of the first entry that remain to be downloaded; `None` until its footer has been read.
     blocks: Option<VecDeque<Block>>,
-    /// A block that the replica is to get.
+    /// The batches of a downloaded block that have not been passed to the replica yet.
     batches: Option<Vec<StampedBatch>>,
-    /// Where the log should end by now.
+    /// The offset at which the local log should end if the replica appended all batches that it received.
     expected_end: Offset,
     has_said_last: bool,
 }
@@ -45,7 +47,8 @@ impl Download {
         }
     }
 
-    /// The request for whatever leads to the batches at `from`. None if the store has no more.
+    /// Returns the next GET request (manifest, page, footer or block) needed to reach the batches at `from`, or
+    /// `None` if the store has no more batches.
     fn request(&mut self, from: Offset) -> Option<Task> {
         let Some(entries) = &mut self.entries else { return Some(get_list(self.partition, &self.pointer)) };
         loop {
@@ -77,7 +80,7 @@ impl Download {
     }
 
     fn take(&mut self, entry: &Entry, bytes: &Bytes) -> Result<(), FormatError> {
-        let entries = self.entries.as_mut().expect("the list is read first");
+        let entries = self.entries.as_mut().expect("the manifest is read first");
         if !entry.is_piece() {
             let page = Page::decode(bytes, entry)?;
             entries.pop_front();
@@ -88,7 +91,7 @@ impl Download {
             self.blocks = Some(Footer::decode(bytes, entry)?.blocks.into());
             return Ok(());
         };
-        let block = blocks.front().expect("a block was asked for");
+        let block = blocks.front().expect("a block was requested");
         block.check(bytes)?;
         self.batches = Some(replicated(bytes).map_err(|error| FormatError::Malformed(error.fault))?);
         self.expected_end = block.end;
@@ -104,7 +107,7 @@ impl Job for Download {
             return Step::Wait(now.mono + DISK_PAUSE);
         }
         if let Some(epochs) = self.epochs.take().filter(|epochs| replica.common_end(epochs) < from) {
-            // The next job goes on behind the cut.
+            // The replica truncates its diverged records, and the next job resumes at the truncation point.
             self.has_said_last = true;
             return Step::Do(Task::Input(Input::BackupEpochs(epochs)));
         }
@@ -125,11 +128,11 @@ impl Job for Download {
         let Some(entries) = &self.entries else {
             let list = read_list(self.partition, &self.pointer, &bytes)?;
             self.entries = Some(list.entries.into());
-            // A restored log has nothing but what it has downloaded.
+            // A restored log contains only downloaded records, so it cannot have diverged.
             self.epochs = (self.pointer.kind == PointerKind::Saved).then_some(list.border.epochs);
             return Ok(());
         };
-        let entry = *entries.front().expect("an entry was asked for");
+        let entry = *entries.front().expect("an entry was requested");
         let name = entry.name(self.partition);
         self.take(&entry, &bytes).map_err(|damage| Failure::damaged(name, entry.start..entry.end, damage))
     }

@@ -1,4 +1,5 @@
-//! What an uploader sees of its replica, and what it asks of its host.
+//! The interface between an uploader and its host: the state that the host provides, the tasks that it
+//! executes, and their failures.
 
 use super::Rules;
 use crate::names::ObjectName;
@@ -14,85 +15,89 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A replica's log on its disk.
+/// The uploader's read-only view of a replica's log on the local disk.
 pub trait LocalLog: fmt::Debug {
-    /// All segments, the active one last.
+    /// Returns a summary of each segment, with the active segment last.
     fn segments(&self) -> Vec<SegmentSummary>;
 
-    /// The size of the batches from the one that holds `offset` to the log's end.
+    /// Returns the total size of the batches from the one that contains `offset` to the end of the log.
     fn bytes_from(&self, offset: Offset) -> u64;
 
-    /// Whether compaction has ever been at a record that the log still has.
+    /// Returns whether the log cleaner has processed any record that is still in the log.
     fn was_cleaned(&self) -> bool;
 
-    /// Changes whenever compaction replaces segments.
+    /// Returns a counter that changes whenever compaction replaces segments.
     fn cleanings(&self) -> u64;
 }
 
-/// A replica and what surrounds it, at one moment.
+/// The replica, its log and its settings, as the host passes them to the uploader for one step.
 #[derive(Clone, Copy, Debug)]
 pub struct Local<'a> {
     pub replica: &'a Replica,
     pub log: &'a dyn LocalLog,
-    /// The settings of its topic and its broker.
+    /// The upload settings of the replica's topic and broker.
     pub rules: &'a Rules,
-    /// The cluster's claim on the store. Without one nothing is written there.
+    /// The generation of the cluster's ownership marker in the store. If `None`, the uploader writes nothing to
+    /// the store.
     pub generation: Option<u32>,
-    /// The offset of metadata that have this replica's topic.
+    /// An offset of the metadata log at which the replica's topic exists.
     pub metadata_offset: Offset,
-    /// The time by which records age ([`highwater_core::ageing`]).
+    /// The time against which the age of records is measured ([`highwater_core::ageing`]).
     pub ageing_time: Timestamp,
-    /// The disk is nearly full, so finished segments go as soon as they are uploaded.
+    /// Whether the disk is nearly full, in which case closed segments are deleted as soon as they are uploaded.
     pub is_disk_short: bool,
 }
 
-/// What the host is to do.
+/// An action that the uploader requests from its host.
 #[derive(Debug)]
 pub enum Task {
-    /// Read an object, or a range of it.
+    /// Read an object, or a byte range of it, from the store.
     Get {
-        /// The object.
+        /// The name of the object to read.
         name: ObjectName,
-        /// Its bytes that are wanted; all if none.
+        /// The byte range to read; `None` for the entire object.
         range: Option<Range<u64>>,
-        /// The offsets that depend on it, for [`Failure::of_get`].
+        /// The log offsets that depend on the requested data, for [`UploaderError::from_get_error`].
         offsets: Range<Offset>,
     },
-    /// Write an object.
+    /// Write an object to the store.
     Put {
-        /// The object.
+        /// The name of the object to write.
         name: ObjectName,
-        /// Its bytes.
+        /// The object's content, as buffers to concatenate.
         parts: Vec<Bytes>,
     },
-    /// Read checked batches from the disk, from the one that holds `from` on. The first is whole, and the last may be cut off.
+    /// Read validated batches from the local log, starting with the one that contains `from`. The first batch
+    /// is complete; the last may be truncated.
     ReadLog {
-        /// The first offset.
+        /// The first offset to read.
         from: Offset,
-        /// No batch at or behind it is read.
+        /// The exclusive end offset. No batch at or after it is read.
         until: Offset,
-        /// So many bytes at most, unless the first batch has more.
+        /// The maximum number of bytes to read. The first batch is returned even if it is larger.
         bytes_max: usize,
     },
-    /// Write the border durably beside the log. When the log is opened, it goes to the replica right after the pointer.
+    /// Write the producer snapshot durably next to the log. When the log is opened, the host must pass the
+    /// snapshot to the replica directly after the pointer.
     KeepBorder(Arc<Border>),
-    /// Send this to the controller. It may get lost.
+    /// Send this pointer proposal to the controller. Delivery need not be reliable, because the uploader
+    /// retries.
     Propose(PointerProposal),
-    /// Hand this to the replica, and run the cell.
+    /// Pass this input to the replica, and run the partition's cell.
     Input(Input),
-    /// Tell the operator why uploads cannot go on.
+    /// Report to the operator why uploads cannot continue.
     Report(Failure),
-    /// Nothing is to be done for now.
+    /// There is no work now. Run the uploader again when a wakeup condition is met.
     Rest(Rest),
 }
 
 impl Task {
-    /// Whether [`super::Uploader::done`] has to hear of it.
+    /// Returns whether the host must pass this task's outcome to [`super::Uploader::complete_task`].
     pub const fn has_outcome(&self) -> bool {
         matches!(self, Self::Get { .. } | Self::Put { .. } | Self::ReadLog { .. } | Self::KeepBorder(_))
     }
 
-    /// The same again, if it is a request to the store.
+    /// Returns a copy of the task if it is a store request, and `None` otherwise.
     pub(super) fn repeated(&self) -> Option<Self> {
         match self {
             Self::Get { name, range, offsets } => {
@@ -104,40 +109,43 @@ impl Task {
     }
 }
 
-/// When an uploader wants its next turn.
+/// The conditions on which a sleeping uploader must run again.
 ///
-/// It also needs one when the pointer, the role, the log start, the settings or the claim change, when a segment is finished, when
-/// the replica [needs something](Replica::tier_need), and every `remote.log.manager.task.interval.ms`. A needless turn does no harm.
+/// The host must also run it when the pointer, the role, the log start offset, the settings or the store
+/// ownership change, when a segment is closed, when the replica [needs data from the
+/// store](Replica::tier_need), and every `remote.log.manager.task.interval.ms`. An unnecessary run is harmless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rest {
-    /// At this time.
+    /// Run the uploader again at this instant, if set.
     pub until: Option<Instant>,
-    /// When the log has grown by so many bytes.
+    /// Run the uploader again when the log has grown by this many bytes, if set.
     pub after_bytes: Option<u64>,
 }
 
-/// Why a job has failed.
+/// The reason why an uploader job failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The store is away, or refuses.
+    /// The store is unavailable or rejected a request.
     Store(StoreError),
-    /// The replica's own disk has failed.
+    /// The replica's local disk failed, or returned unexpected data.
     Disk(String),
-    /// An object that the pointer leads to is missing or damaged.
+    /// An object that the pointer references, directly or indirectly, is missing or damaged.
     Object {
-        /// The object.
+        /// The name of the missing or damaged object.
         name: Box<ObjectName>,
-        /// The offsets that depend on it.
+        /// The log offsets that cannot be read without the object.
         offsets: Range<Offset>,
-        /// What is wrong with its bytes; none if it is missing.
+        /// The defect in the object's content; `None` if the object is missing.
         damage: Option<FormatError>,
     },
-    /// The next records are damaged on this disk, and another replica may still bring them back.
+    /// The next records to upload are damaged on the local disk, and another replica may still have an intact
+    /// copy.
     Lost(LostRange),
 }
 
 impl Failure {
-    /// The failure of a [`Task::Get`].
+    /// Converts the store's error for an [`UploaderTask::Get`], distinguishing a missing object from other
+    /// failures.
     pub fn of_get(error: StoreError, name: ObjectName, offsets: Range<Offset>) -> Self {
         if error.kind == StoreErrorKind::NotFound {
             Self::Object { name: Box::new(name), offsets, damage: None }

@@ -1,4 +1,5 @@
-//! Retention in the store: the leader writes a list without the oldest pieces. The sweep deletes them later.
+//! Retention in the object store: the leader writes a manifest without the oldest chunks. Garbage collection
+//! deletes those chunks later.
 
 use super::proposal::{Author, get_list, read_list};
 use super::{Failure, Job, Local, Step, Task};
@@ -9,35 +10,38 @@ use highwater_core::retention::RetentionLimits;
 use highwater_core::tier::{OldestPiece, Pointer};
 use highwater_core::time::{Now, Timestamp};
 
-/// What decides which pieces go.
+/// The start offset and retention limits that determine which chunks expire.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     start: Offset,
     retention: RetentionLimits,
     now: Timestamp,
-    /// What only the disk has. Each byte counts once.
+    /// The size of the records that are not uploaded yet. Adding it to the manifest's size counts each byte of
+    /// the log once.
     pending_bytes: u64,
 }
 
 impl Limits {
-    /// None if the store has nothing of the partition.
+    /// Returns the partition's current limits, or `None` if the store has no records of the partition.
     pub(super) fn of(local: &Local<'_>) -> Option<Self> {
         let pointer = local.replica.pointer();
         if !pointer.has_records() {
             return None;
         }
-        // A backup keeps what the disk keeps, so it goes by the log start alone.
+        // A backup retains the same records as the local log, so only the log start offset expires its chunks.
         let retention = if pointer.is_tiered() { local.rules.retention } else { RetentionLimits::default() };
         let pending_bytes = retention.size_bytes_max.map_or(0, |_| local.log.bytes_from(pointer.end));
         Some(Self { start: pointer.start, retention, now: local.ageing_time, pending_bytes })
     }
 
-    /// Whether the first piece of the pointer's list goes.
+    /// Returns whether the first chunk of the pointer's manifest has expired.
     pub(super) fn expire_oldest(&self, pointer: &Pointer) -> bool {
         self.expire(pointer.oldest, pointer.bytes)
     }
 
-    /// Whether the first entry of a list of so many bytes goes, with all its pieces. As in Kafka, at least `retention.bytes` stay.
+    /// Returns whether the first entry of a manifest, including all its chunks, has expired. `manifest_bytes`
+    /// is the total size of the manifest's chunks. As in Kafka, size-based retention leaves at least
+    /// `retention.bytes`.
     fn expire(&self, first: OldestPiece, list_bytes: u64) -> bool {
         let bytes_left = list_bytes.saturating_sub(first.bytes) + self.pending_bytes;
         let is_too_old = self.retention.age_ms_max.is_some_and(|ms| self.now.ms_since(first.ages_from) > ms);
@@ -46,7 +50,7 @@ impl Limits {
     }
 }
 
-/// Drops the oldest pieces from a list.
+/// A job that removes expired chunks from the start of a manifest.
 #[derive(Debug)]
 pub(super) struct Expiry {
     author: Author,
@@ -54,10 +58,14 @@ pub(super) struct Expiry {
     stage: Stage,
 }
 
+/// The stages of an [`ExpiryJob`], in order: `Loading` reads the manifest, `ExpandingPage` reads pages until
+/// the first entry is a chunk, `Writing` writes the new manifest, and `Written` proposes its pointer. If every
+/// chunk has expired, the job skips to `Written`.
 #[derive(Debug)]
 enum Stage {
     Loading,
-    /// The list begins with a page, of which some pieces stay.
+    /// The manifest starts with a page that has not expired entirely. The job reads the page to expire its
+    /// entries individually.
     Unfolding(List),
     Writing(Option<Task>, Pointer),
     Written(Pointer),

@@ -1,17 +1,23 @@
-//! What one replica does with the object store, apart from reads of clients.
+//! The uploader: a state machine for all of a replica's work with the object store, except client reads.
 //!
-//! ```text
-//!  leader:    get list ─▶ read log ─▶ put piece ─▶ put list ─▶ propose ─▶ the metadata have the pointer    (pieces)
-//!             get list ─▶ drop what has expired ─▶ put list ─▶ propose                                      (expiry)
-//!  everyone:  get list ─▶ keep its border ─▶ delete uploaded segments, or start over at the store's end     (border)
-//!  elected:   get list ─▶ get blocks ─▶ append them                                                         (download)
-//! ```
+//! It runs these jobs:
 //!
-//! An [`Uploader`] has one job at a time, and a job has one [`Task`] at a time. The host calls [`Uploader::next`] under the
-//! cell's lock, carries the task out without it, and passes the outcome to [`Uploader::done`], which may take some time.
+//! - Upload (leader): read the manifest, read the log, write chunks, write a new manifest, and propose its
+//!   pointer until the metadata contains it.
+//! - Expiry (leader): read the manifest, drop the expired entries, write a new manifest, and propose its
+//!   pointer.
+//! - Producer snapshot (every replica): read the manifest, persist its producer snapshot, and then delete
+//!   uploaded segments or restart the log at the end of the stored records.
+//! - Download (elected replica): read the manifest, read the blocks, and append them to the log.
 //!
-//! Nothing outlives a job but the pauses after failures. [`choose`] finds the next one from pointer, log and settings alone, so
-//! a new leader, a restart and a failure all take the same way. What a job has left in the store is the sweep's.
+//! An [`Uploader`] runs one job at a time, and a job has one [`UploaderTask`] in flight at a time. The host
+//! calls [`Uploader::next_task`] under the cell's lock, executes the task without the lock, and passes the
+//! outcome to [`Uploader::complete_task`], which may be slow.
+//!
+//! No progress survives a job, only the backoff after failures and the record of explicit requests and broken
+//! manifests. [`choose`] derives the next job from the pointer, the log and the settings, so a new leader, a
+//! restart and a failure all follow the same code path. Garbage collection removes the objects that an
+//! abandoned job leaves in the store.
 
 mod border;
 mod choose;
@@ -36,94 +42,102 @@ use highwater_core::time::{Instant, Now};
 use std::fmt;
 use std::time::Duration;
 
-/// How often a job that has come far repeats a request before it gives up.
+/// The number of attempts for each store request of a job that re-uploads the entire log. Also the number of
+/// failed object reads after which a manifest counts as broken.
 const ATTEMPTS_MAX: u32 = 4;
 
-/// How soon a job looks again at a replica whose disk has not finished.
+/// The delay before a job checks again whether the replica's pending disk operation has finished.
 const DISK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Work of several steps.
+/// A multi-step unit of the uploader's work, such as an upload, an expiry or a download.
 trait Job: fmt::Debug + Send {
-    /// The next step. It runs under the cell's lock.
+    /// Returns the job's next step. Runs under the cell's lock.
     fn next(&mut self, now: Now, local: &Local<'_>) -> Step;
 
-    /// Takes the bytes that the last task has given, if it has any.
+    /// Handles the successful completion of the job's last task. `bytes` holds the data that the task read, and
+    /// is empty for a write.
     fn done(&mut self, bytes: Bytes) -> Result<(), Failure>;
 
-    /// Whether it uploads a whole compacted log, which the cleaner must not change meanwhile.
+    /// Returns whether the job re-uploads an entire log, which the log cleaner must not modify in the meantime.
     fn is_rewriting(&self) -> bool {
         false
     }
 }
 
-/// What a job does next.
+/// The next action of an uploader job.
 #[derive(Debug)]
 enum Step {
     Do(Task),
     Wait(Instant),
-    /// Another job goes on with what this one has made.
+    /// Replace this job with another one that continues from its result.
     Then(Box<dyn Job>),
     Done,
-    /// Its reason has gone, or its work is void. The next job of its kind waits a little.
+    /// Abandon the job, because it is no longer needed or its work is invalid. The next job of the same kind
+    /// starts after a backoff.
     GiveUp,
-    /// As `GiveUp`, for a reason that an operator is to hear of.
+    /// Abandon the job as with `Abandon`, and report this failure to the operator.
     Fail(Failure),
 }
 
-/// Kinds of jobs. One kind that fails again and again does not hold up the others.
+/// The category of an uploader job. Each category has its own backoff, so that repeated failures in one do not
+/// delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Brings something from the store to this replica.
+    /// Brings the local replica in line with the pointer: downloads data or deletes uploaded segments.
     Following,
-    /// Changes the pointer alone, and needs no store.
+    /// Changes only the manifest pointer, without accessing the store.
     Pointing,
     Expiring,
     Uploading,
 }
 
-/// The pause of one kind of job.
+/// The backoff state of one kind of job: its consecutive failures, and the earliest time of its next start.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pause {
     until: Instant,
     failures: u32,
 }
 
-/// One replica's uploads, downloads and local deletions; see the [module](self).
+/// The state machine for one replica's uploads, downloads and local deletions; see the [module](self).
 #[derive(Debug)]
 pub struct Uploader {
     partition: TopicPartition,
     random: SplitMix64,
     job: Option<(Kind, Box<dyn Job>)>,
     pauses: [Pause; 4],
-    /// The last request to the store, and how often it has failed. Kept only for a job that is worth repeating it.
+    /// The last store request and the number of times that it has failed. Set only for a job that re-uploads
+    /// the entire log, which would be expensive to restart.
     request: Option<(Task, u32)>,
-    /// The last task has failed.
+    /// Whether the last task failed.
     has_failed: bool,
     wishes: Wishes,
-    /// The list of the pointer when the job began.
+    /// The id of the manifest that the pointer referenced when the current job started.
     list: Option<ObjectId>,
 }
 
-/// What an uploader does beyond its rules.
+/// State that makes an uploader deviate from its settings: explicit upload requests and detected damage.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wishes {
-    /// Records before this offset do not wait for a piece to fill.
+    /// Records before this offset are uploaded immediately, without waiting for a chunk to fill.
     until: Offset,
-    /// The list that names an object which is missing or damaged, and how often that was found.
+    /// The id of a manifest that references a missing or damaged object, and the number of times that this was
+    /// detected.
     broken: Option<(ObjectId, u32)>,
-    /// Whether that list may be replaced although the disk lacks some of its records.
+    /// Whether the broken manifest may be replaced even if the local disk lacks some of its records, which are
+    /// then lost.
     gives_up_cold: bool,
 }
 
 impl Wishes {
-    /// Whether the objects of this pointer cannot be relied on.
+    /// Returns whether the pointer's manifest is confirmed to reference a missing or damaged object.
     fn is_broken(&self, pointer: &Pointer) -> bool {
         self.broken.is_some_and(|(list, times)| pointer.list == Some(list) && times >= ATTEMPTS_MAX)
     }
 }
 
 impl Uploader {
-    /// An uploader that has done nothing yet. The names of its objects follow from `seed`, which no other process may have.
+    /// Creates an idle uploader. `seed` determines the names of its objects, so no other process may use the
+    /// same seed.
     pub const fn new(partition: TopicPartition, seed: u64) -> Self {
         Self {
             partition,
@@ -137,23 +151,25 @@ impl Uploader {
         }
     }
 
-    /// Takes a request. It needs a turn afterwards.
+    /// Registers an explicit upload request. The host must run the uploader afterwards.
     pub fn request(&mut self, request: Request) {
         self.wishes.until = self.wishes.until.max(request.until);
         if let Some(list) = request.replaces {
             self.wishes.broken = Some((list, ATTEMPTS_MAX));
             self.wishes.gives_up_cold = request.gives_up_cold;
         }
-        // The store may work again.
+        // Clear the backoff, because the store may have recovered.
         self.pauses[Kind::Uploading as usize].until = Instant::ZERO;
     }
 
-    /// Whether it uploads a compacted log anew. The cleaner should wait, for its work would make that begin again.
+    /// Returns whether the uploader is re-uploading an entire log. The log cleaner should wait, because
+    /// compaction would restart the upload.
     pub fn is_rewriting(&self) -> bool {
         self.job.as_ref().is_some_and(|(_, job)| job.is_rewriting())
     }
 
-    /// What to do now. After a task that [has an outcome](Task::has_outcome), [`Uploader::done`] comes first.
+    /// Returns the next task for the host. If the previous task [has an outcome](UploaderTask::has_outcome),
+    /// call [`Uploader::complete_task`] first.
     pub fn next(&mut self, now: Now, local: &Local<'_>) -> Task {
         assert_eq!(local.replica.partition(), self.partition, "an uploader belongs to one partition");
         if std::mem::take(&mut self.has_failed) {
@@ -161,7 +177,7 @@ impl Uploader {
                 && *failures + 1 < ATTEMPTS_MAX
             {
                 *failures += 1;
-                return task.repeated().expect("only requests are kept");
+                return task.repeated().expect("only store requests are retained for a retry");
             }
             self.give_up(now, local.rules);
         }
@@ -196,7 +212,8 @@ impl Uploader {
         }
     }
 
-    /// Takes the outcome of the last task: the bytes that it has read, or none. Returns the failure that an operator is to hear of.
+    /// Handles the outcome of the last task: the bytes that it read (empty for a write), or its failure. The
+    /// host must report a returned error to the operator.
     pub fn done(&mut self, outcome: Result<Bytes, Failure>) -> Result<(), Failure> {
         let (_, job) = self.job.as_mut().expect("only a job has tasks with an outcome");
         let result = outcome.and_then(|bytes| job.done(bytes));
@@ -209,7 +226,8 @@ impl Uploader {
         result
     }
 
-    /// Ends the job. Each failure in a row doubles the pause, and up to a fifth is added so that partitions spread out.
+    /// Ends the current job and backs off. Each consecutive failure doubles the backoff, and up to 20% of
+    /// jitter spreads out the retries of different partitions.
     fn give_up(&mut self, now: Now, rules: &Rules) {
         let Some((kind, _)) = self.job.take() else { return };
         let pause = &mut self.pauses[kind as usize];
@@ -220,7 +238,7 @@ impl Uploader {
     }
 }
 
-/// The first offset that is still to be uploaded.
+/// Returns the first offset of the replica's log that has not been uploaded yet.
 pub fn first_pending(replica: &Replica) -> Offset {
     let pointer = replica.pointer();
     if pointer.has_records() || pointer.is_tiered() {

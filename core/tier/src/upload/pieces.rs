@@ -1,7 +1,8 @@
-//! The upload itself: the leader turns stable records into pieces, and writes the list that names them.
+//! The upload job: the leader packs stable records into chunks, and writes the manifest that references them.
 //!
-//! A backup of a compacted log may grow piece by piece only while the cleaner has not been there first. Otherwise a tombstone may
-//! be gone whose key the store still has. Then the whole log is uploaded anew, and the pointer changes once.
+//! The backup of a compacted log can be extended incrementally only if the log cleaner has not yet removed any
+//! of the new records. Otherwise a tombstone may be missing whose key is still in the store. In that case the
+//! job re-uploads the entire log, and changes the pointer once at the end.
 
 use super::proposal::{Author, get_list, read_list};
 use super::{Failure, Job, Local, Step, Task};
@@ -16,30 +17,31 @@ use highwater_core::time::{Now, Timestamp};
 use highwater_core::{guard, planted};
 use std::collections::VecDeque;
 
-/// A leader that is behind uploads so many pieces for one change of the pointer.
+/// The maximum number of chunks that a leader with an upload backlog writes for one pointer change. A full
+/// re-upload has no such limit.
 const PIECES_MAX: u32 = 4;
 
-/// Which records an upload is for.
+/// The offset range of an upload, and whether it extends or replaces the current manifest.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UploadPlan {
     from: Offset,
     until: Offset,
-    /// The pieces join those of the pointer's list.
+    /// Whether the new chunks are appended to the current manifest instead of starting a new one.
     extends_list: bool,
-    /// The pointer changes only when everything before `until` is uploaded.
+    /// Whether the pointer changes only after every record before `until` has been uploaded.
     is_whole: bool,
-    /// The upload ends if the disk turns out to have lost records that the store may still have.
+    /// Whether to abandon the upload if the local disk has lost records that the store may still contain.
     pub(super) keeps_uploaded: bool,
 }
 
 impl UploadPlan {
-    /// The records behind those that the store has.
+    /// Plans an upload of the records that follow those already in the store.
     pub(super) fn onwards(local: &Local<'_>, from: Offset, until: Offset) -> Self {
         let extends_list = local.replica.pointer().has_records();
         Self { from, until, extends_list, is_whole: false, keeps_uploaded: false }
     }
 
-    /// The whole log, in the place of what the store has.
+    /// Plans an upload of the entire local log that replaces the partition's data in the store.
     pub(super) const fn anew(local: &Local<'_>, until: Offset) -> Self {
         Self {
             from: local.replica.local_start(),
@@ -50,11 +52,11 @@ impl UploadPlan {
         }
     }
 
-    /// What the new pointer is to the replicas, if its list ends at `end`.
+    /// Returns the kind of the new pointer (tiered or backup) for a manifest that ends at `end`.
     ///
-    /// A replica compares its log with a tiered pointer by the epoch of the last offset. Compaction may have removed that record
-    /// from one replica and not from another, except at the last stable offset. So a log that was compacted once stays a backup
-    /// until the upload is there.
+    /// A replica compares its log with a tiered pointer by the leader epoch of the last offset. Compaction may
+    /// have removed that record from one replica but not from another, except at the last stable offset. A log
+    /// that has been compacted therefore stays a backup until the upload reaches the last stable offset.
     pub(super) fn kind(&self, local: &Local<'_>, end: Offset) -> PointerKind {
         let ends_safely = !local.log.was_cleaned() || end >= self.until;
         if local.replica.pointer().is_tiered() || (local.rules.tiers && ends_safely) {
@@ -65,30 +67,38 @@ impl UploadPlan {
     }
 }
 
-/// An upload of one or more pieces.
+/// A job that uploads one or more chunks and a manifest that references them.
 #[derive(Debug)]
 pub(super) struct Upload {
     author: Author,
     plan: UploadPlan,
-    /// The pieces so far. Its border is where the next one begins.
+    /// The manifest under construction. The next chunk starts at the end of its producer snapshot.
     list: List,
     stage: Stage,
-    /// Objects that are ready, in the order in which they are written.
+    /// The pending PUT requests for manifest pages, in the order in which they must be sent.
     puts: VecDeque<Task>,
     pieces: u32,
     begun_at: Timestamp,
-    /// What [`super::LocalLog::cleanings`] said at the beginning.
+    /// The value of [`super::LocalLog::compaction_count`] when the job started. A change means that compaction
+    /// has invalidated the upload.
     cleanings: u64,
     block_bytes: usize,
 }
 
+/// The stages of an [`UploadJob`].
+///
+/// A job that extends a manifest starts in `Loading`, which reads that manifest; other jobs start in
+/// `BetweenChunks`. For each chunk, the job cycles through `BetweenChunks`, `Reading` (the local log is being
+/// read) and `Read`. From `BetweenChunks` or `Read` it finally writes the manifest and enters
+/// `ManifestWritten`, where it proposes the new pointer.
 #[derive(Debug)]
 enum Stage {
     Loading,
-    /// The next piece is read, or the list is written.
+    /// The job next reads another chunk from the log, or writes the manifest.
     Between,
     Reading,
-    /// A piece lacks only its aborted transactions. `is_cleaned`: the cleaner has removed records from it.
+    /// The log has been read into a chunk that lacks only its aborted transactions; `chunk` is `None` if there
+    /// was no batch. `is_cleaned` is `true` if the log cleaner has removed records from the range.
     Read {
         piece: Option<Piece>,
         is_cleaned: bool,
@@ -111,7 +121,7 @@ impl Upload {
         }
     }
 
-    /// Reads the next piece, or ends the upload.
+    /// Starts reading the next chunk, or finishes the upload by writing the manifest.
     fn go_on(&mut self, local: &Local<'_>) -> Step {
         let (from, until) = (self.list.border.end, self.plan.until);
         if from < local.replica.local_start() {
@@ -136,7 +146,8 @@ impl Upload {
         }
     }
 
-    /// Records that no other replica can have are noted as lost in the store, too. Otherwise the upload waits for a good copy.
+    /// Handles records that are damaged on the local disk. If no other replica exists, marks them as lost in
+    /// the store too. Otherwise the upload stops before them and waits for an intact copy.
     fn pass_lost(&mut self, local: &Local<'_>, lost: LostRange) -> Step {
         if self.plan.keeps_uploaded && lost.first < self.author.base.end {
             return Step::GiveUp;
@@ -151,14 +162,14 @@ impl Upload {
             return Step::Fail(Failure::Lost(lost));
         }
         for entry in local.replica.epochs().entries().iter().filter(|entry| entry.start < lost.next) {
-            // Epochs that the border has passed are refused.
+            // Epochs that the producer snapshot has already passed are rejected, which is harmless.
             let _ = self.list.border.epochs.assign(entry.epoch, entry.start.max(from));
         }
         self.list.border.end = lost.next;
         self.add(local, Piece::lost(from, lost.next))
     }
 
-    /// Makes a piece of what was read. It runs without the lock.
+    /// Builds a chunk from the batches that were read from the log. Runs without the cell's lock.
     fn take_read(&mut self, read: &Bytes) -> Result<(), Failure> {
         let border = &mut self.list.border;
         let (from, mut is_cleaned, mut misfit) = (border.end, false, None);
@@ -179,7 +190,7 @@ impl Upload {
 
     fn take_piece(&mut self, local: &Local<'_>, piece: Option<Piece>, is_cleaned: bool) -> Step {
         let Some(piece) = piece else {
-            // Compaction has left nothing between here and the last stable offset.
+            // Compaction has removed all records between this offset and the last stable offset.
             return if self.pieces > 0 || self.plan.is_whole { self.write_list(local) } else { Step::GiveUp };
         };
         let is_backup = !self.author.base.is_tiered();
@@ -215,7 +226,7 @@ impl Upload {
         let start = if self.plan.extends_list { base.start } else { self.plan.from }.max(replica.log_start());
         let end = self.list.border.end;
         if start >= end {
-            // Records were deleted meanwhile, or a log that is uploaded anew has none.
+            // The records were deleted in the meantime, or a log that is being re-uploaded is empty.
             let is_needed = self.plan.is_whole && base.has_records();
             let nothing = Pointer::empty(base.version + 1, base.kind, start);
             return if is_needed { self.author.propose(nothing) } else { Step::GiveUp };
@@ -226,11 +237,13 @@ impl Upload {
         Step::Do(self.author.put_list(id, &self.list))
     }
 
-    /// Keeps the border as small as a replica's own state.
+    /// Removes obsolete leader epochs and expired producers from the manifest's producer snapshot, so that it
+    /// stays as small as a replica's own state.
     fn forget_what_has_gone(&mut self, replica: &Replica, start: Offset, now: Timestamp) {
         let border = &mut self.list.border;
         border.epochs.truncate_start(start);
-        // Records may be much older than their upload. Whom the leader still knows may still send a batch again.
+        // Record timestamps may be much older than the upload. A producer that the leader still tracks may
+        // retry a batch, so it must not expire.
         let known = replica.producers();
         border
             .producers
@@ -279,9 +292,9 @@ impl Job for Upload {
                 self.stage = Stage::Between;
             }
             Stage::Reading => self.take_read(&bytes)?,
-            // An object is written.
+            // A PUT request has completed.
             Stage::Between | Stage::Listed(_) => {}
-            Stage::Read { .. } => unreachable!("no task is under way"),
+            Stage::Read { .. } => unreachable!("no task is in flight"),
         }
         Ok(())
     }

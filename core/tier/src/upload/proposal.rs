@@ -1,4 +1,5 @@
-//! The last step of every change: the leader proposes a pointer until the metadata have one of that version.
+//! The last step of every pointer change: the leader proposes a pointer until the metadata contains a pointer
+//! of that version. Also contains the functions with which jobs read and write manifests.
 
 use super::{Failure, Job, Local, Step, Task};
 use crate::list::List;
@@ -11,19 +12,22 @@ use highwater_core::tier::{ObjectId, Pointer, PointerProposal};
 use highwater_core::time::{Instant, Now};
 use std::time::Duration;
 
-/// How long a leader waits for the metadata before it proposes again.
+/// How long a leader waits for its proposed pointer to appear in the metadata before it sends the proposal
+/// again.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// After so many proposals the leader decides anew: the controller may refuse for a reason that the leader knows by now.
+/// The number of times that a proposal is sent before the leader re-evaluates it. The controller may be
+/// rejecting it for a reason that the leader has since learned.
 const PROPOSALS_MAX: u32 = 5;
 
-/// A leader that makes the objects for the next version of its pointer.
+/// The state with which a leader names, writes and proposes the objects for the next version of its manifest
+/// pointer.
 #[derive(Debug)]
 pub(super) struct Author {
     pub(super) partition: TopicPartition,
-    /// The pointer that is to be replaced.
+    /// The current pointer, which the new version will replace.
     pub(super) base: Pointer,
-    /// What the names of its objects have in common.
+    /// The fields that the ids of all new objects share. Only `random` differs between them.
     template: ObjectId,
     random: SplitMix64,
 }
@@ -46,31 +50,32 @@ impl Author {
         ObjectId { random: self.random.next_u64(), ..self.template }
     }
 
-    /// Whether its work can still become the next pointer.
+    /// Returns whether the objects being written can still become the next pointer: the leader epoch, pointer
+    /// version and generation are unchanged.
     pub(super) fn is_current(&self, local: &Local<'_>) -> bool {
         local.replica.leader_epoch() == Some(self.template.leader_epoch)
             && local.replica.pointer().version == self.base.version
             && local.generation == Some(self.template.generation)
     }
 
-    /// The job that proposes the result.
+    /// Returns the step that continues with a job that proposes `pointer`.
     pub(super) fn propose(&self, pointer: Pointer) -> Step {
         Step::Then(Box::new(Proposal::new(self.template.leader_epoch, pointer)))
     }
 
-    /// The request that writes a list.
+    /// Returns the task that writes `manifest` to the store under `id`.
     pub(super) fn put_list(&self, id: ObjectId, list: &List) -> Task {
         let name = ObjectName { partition: self.partition, id, kind: ObjectKind::List };
         Task::Put { name, parts: vec![list.encode()] }
     }
 }
 
-/// The request for the list of a pointer that has records.
+/// Returns the task that reads a pointer's manifest. The pointer must have records.
 pub(super) fn get_list(partition: TopicPartition, pointer: &Pointer) -> Task {
     Task::Get { name: list_name(partition, pointer), range: None, offsets: pointer.start..pointer.end }
 }
 
-/// Reads the answer to [`get_list`].
+/// Decodes the response to [`manifest_read_task`].
 pub(super) fn read_list(partition: TopicPartition, pointer: &Pointer, bytes: &[u8]) -> Result<List, Failure> {
     let damaged =
         |damage| Failure::damaged(list_name(partition, pointer), pointer.start..pointer.end, damage);
@@ -78,10 +83,10 @@ pub(super) fn read_list(partition: TopicPartition, pointer: &Pointer, bytes: &[u
 }
 
 fn list_name(partition: TopicPartition, pointer: &Pointer) -> ObjectName {
-    ObjectName::list(partition, pointer.list.expect("only a pointer with records is followed"))
+    ObjectName::list(partition, pointer.list.expect("a pointer with records has a manifest"))
 }
 
-/// A pointer on its way to the metadata.
+/// A job that sends a pointer proposal to the controller until the metadata contains that version.
 #[derive(Debug)]
 pub(super) struct Proposal {
     leader_epoch: LeaderEpoch,
@@ -92,7 +97,7 @@ pub(super) struct Proposal {
 
 impl Proposal {
     pub(super) fn new(leader_epoch: LeaderEpoch, pointer: Pointer) -> Self {
-        assert!(pointer.is_consistent(), "the controller would refuse {pointer:?}");
+        assert!(pointer.is_consistent(), "the controller would reject {pointer:?}");
         Self { leader_epoch, pointer, sent: 0, again_at: Instant::ZERO }
     }
 }
@@ -100,7 +105,8 @@ impl Proposal {
 impl Job for Proposal {
     fn next(&mut self, now: Now, local: &Local<'_>) -> Step {
         let replica = local.replica;
-        // It may be an earlier proposal of the same version. The next job begins from whichever was taken.
+        // The committed pointer may come from an earlier proposal of the same version. The next job starts from
+        // whichever was accepted.
         if replica.pointer().version >= self.pointer.version
             || replica.leader_epoch() != Some(self.leader_epoch)
         {

@@ -1,4 +1,5 @@
-//! An upload that somebody waits for, and why it may fall short.
+//! Explicit upload requests, such as those of an on-demand backup, and the reasons why a replica may fulfil one
+//! only partially.
 
 use super::{LocalLog, first_pending};
 use highwater_core::ids::Offset;
@@ -6,49 +7,55 @@ use highwater_core::replica::Replica;
 use highwater_core::tier::ObjectId;
 use serde::{Deserialize, Serialize};
 
-/// An upload that somebody waits for.
+/// An explicit request to upload a partition's records now. The requester polls [`UploadRequest::is_satisfied`]
+/// for completion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// The records before this offset are to be in the store.
+    /// The offset before which all records must be in the store.
     pub until: Offset,
-    /// Whether an open transaction begins there, with committed records behind it.
+    /// Whether an open transaction starts at `until` and prevents the upload of later replicated records.
     pub is_held_back: bool,
-    /// The list that is to be replaced by an upload of the whole log.
+    /// The id of a manifest that must be replaced by an upload of the entire log.
     pub replaces: Option<ObjectId>,
-    /// Whether records that the disk lacks may go with that list.
+    /// Whether to replace that manifest (`manifest_to_replace`) even if this loses records that are not on the
+    /// local disk.
     pub gives_up_cold: bool,
 }
 
-/// What a replica cannot do for a request.
+/// The reason why a replica fulfilled an upload request only partially.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortfall {
-    /// Records wait behind an open transaction.
+    /// Some records were not uploaded, because they follow the start of an open transaction.
     OpenTransaction,
-    /// The list stays, because it names records that the disk lacks.
+    /// The manifest was not replaced, because it references records that are not on the local disk.
     DiskLacksRecords,
 }
 
 impl Request {
-    /// For all that this replica can upload now.
+    /// Creates a request for all records that the replica can upload now, which are those before its last
+    /// stable offset.
     pub fn of(replica: &Replica) -> Self {
         let until = replica.last_stable_offset();
         Self { until, is_held_back: until < replica.high_watermark(), ..Self::default() }
     }
 
-    /// Whether a replica has done what it can.
+    /// Returns whether the replica has done all that it can for this request. Always `true` if the replica is
+    /// not the leader.
     pub fn is_met(&self, replica: &Replica, log: &dyn LocalLog) -> bool {
         if replica.leader_epoch().is_none() {
             return true;
         }
         if self.finds_list(replica) {
-            // New records may not be able to join a broken list, so nobody waits for them.
+            // New records may be impossible to append to a broken manifest, so the request does not wait for
+            // them.
             return !self.gives_up_cold && !has_all_uploaded_records(replica);
         }
         let from = first_pending(replica);
         from >= self.until || log.bytes_from(from) <= log.bytes_from(self.until)
     }
 
-    /// What is left undone of a request that is met.
+    /// Returns the reason why a satisfied request was fulfilled only partially, or `None` if it was fulfilled
+    /// completely.
     pub fn shortfall(&self, replica: &Replica) -> Option<Shortfall> {
         if self.finds_list(replica) && replica.leader_epoch().is_some() {
             Some(Shortfall::DiskLacksRecords)
@@ -57,12 +64,13 @@ impl Request {
         }
     }
 
-    /// Whether the pointer still has the list that is to be replaced.
+    /// Returns whether the replica's pointer still references the manifest that this request must replace.
     fn finds_list(&self, replica: &Replica) -> bool {
         self.replaces.is_some() && self.replaces == replica.pointer().list
     }
 
-    /// Both at once.
+    /// Combines this request with a later one, using the larger `until`. If both replace a manifest, the later
+    /// request takes precedence.
     #[must_use]
     pub fn and(self, later: Self) -> Self {
         let with_list = if later.replaces.is_some() { later } else { self };
@@ -70,12 +78,13 @@ impl Request {
     }
 }
 
-/// Whether an upload of the whole log would have every record that the store should have now.
+/// Returns whether the local log contains every record that the store should contain, so that a full re-upload
+/// would lose nothing.
 pub(super) fn has_all_uploaded_records(replica: &Replica) -> bool {
     replica.log_start() == replica.local_start() && !has_hole_from(replica, replica.log_start())
 }
 
-/// Whether the disk has lost uploaded records at this offset or behind it.
+/// Returns whether the local disk has lost records at or after `from` that were already uploaded.
 pub(super) fn has_hole_from(replica: &Replica, from: Offset) -> bool {
     replica.lost().ranges().iter().any(|lost| lost.next > from && lost.first < replica.pointer().end)
 }

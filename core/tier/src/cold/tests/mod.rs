@@ -1,4 +1,5 @@
-//! A host for the machine: logs whose answers are known, and a store that answers when a test says so.
+//! A test host for `ColdReads`, with model logs that provide the expected results and a store that responds
+//! only when the test triggers it.
 
 mod seeded;
 mod stories;
@@ -14,7 +15,7 @@ use highwater_core::tier::{ObjectId, PointerKind};
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// What the store does with a request.
+/// The fault that the test store injects into a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     None,
@@ -23,7 +24,7 @@ enum Fault {
     Short,
 }
 
-/// A partition in the store, and what a log without tiers would have.
+/// A partition uploaded to the test store, with the batches and records that an untiered log would contain.
 struct Uploaded {
     partition: TopicPartition,
     list: List,
@@ -41,7 +42,8 @@ impl Uploaded {
     }
 }
 
-/// A batch to upload: the offsets that compaction left empty before it, its records' times, and the size of each value.
+/// Describes a batch to upload: the number of offsets that compaction removed before it, the timestamps of its
+/// records, and the size of each value.
 struct Batch {
     gap: i64,
     times: Vec<i64>,
@@ -55,9 +57,9 @@ struct Host {
     objects: SortedMap<ObjectName, Bytes>,
     logs: Vec<Uploaded>,
     block_bytes: usize,
-    /// The size up to which a piece is read whole, and so counts as one block.
+    /// The size up to which a chunk is read with one request and treated as one block.
     small_piece_bytes: usize,
-    /// The requests that are under way.
+    /// The GET requests that the test store has not responded to yet.
     gets: Vec<Get>,
     asked: Vec<ObjectName>,
     answered: Vec<TopicPartition>,
@@ -103,7 +105,8 @@ impl Host {
         }
     }
 
-    /// Uploads a piece. Without batches it stands for five lost records.
+    /// Uploads a chunk to the log at `log_index`. If `batches` is empty, the chunk represents five lost
+    /// records.
     fn upload(&mut self, number: usize, batches: &[Batch]) {
         let log = &mut self.logs[number];
         let start = log.pointer.end;
@@ -148,7 +151,7 @@ impl Host {
         log.pointer = log.list.pointer(id, PointerKind::Tiered, Offset::ZERO, Timestamp(0));
     }
 
-    /// Takes the effects of the last call.
+    /// Collects the effects of the last call to `ColdReads`, and checks its invariants.
     fn settle(&mut self) {
         for effect in self.reads.take_effects() {
             match effect {
@@ -170,7 +173,7 @@ impl Host {
         read
     }
 
-    /// The store answers one of the requests that are under way.
+    /// Responds to the in-flight request at `index`, injecting `fault`.
     fn answer(&mut self, place: usize, fault: Fault) {
         let get = self.gets.remove(place);
         let object = self.objects.get(&get.object()).ok_or_else(|| StoreError::not_found("it"));
@@ -226,7 +229,7 @@ fn settings(memory_bytes: usize) -> ColdSettings {
     ColdSettings { memory_bytes, gets_max: 10, bytes_per_second: None, block_bytes: 0 }
 }
 
-/// The offset behind an answer.
+/// Returns the offset after the last batch of a read result.
 fn end_of(batches: &Batches) -> i64 {
-    whole_batches(batches.bytes.clone()).last().expect("the answer has a batch").0.next_offset().0
+    whole_batches(batches.bytes.clone()).last().expect("the result has a batch").0.next_offset().0
 }

@@ -1,4 +1,5 @@
-//! Readers of every kind against logs without tiers, with little memory and a store that fails.
+//! Randomised test that compares every kind of cold read with an untiered model log, under tight memory limits
+//! and store faults.
 
 use super::*;
 use highwater_core::replica::AbortedBatches;
@@ -39,9 +40,9 @@ enum Question {
 struct Reader {
     log: usize,
     question: Question,
-    /// It sleeps until its partition is answered.
+    /// The goal of the reader's pending read. The reader sleeps until reads of its partition complete.
     waits_for: Option<Goal>,
-    /// Its last answer, which has not left yet.
+    /// The reader's last result, which holds its block's memory like a response that has not been sent yet.
     holds: Option<Batches>,
 }
 
@@ -96,7 +97,7 @@ fn first_at(model: &Uploaded, time: Timestamp) -> Option<(Offset, Timestamp)> {
     model.records.iter().copied().find(|record| record.0 >= model.start && record.1 >= time)
 }
 
-/// Asks once, and compares an answer with the model's.
+/// Runs the reader's query once and, if it returns a result, compares the result with the model.
 fn ask(host: &mut Host, reader: &mut Reader) -> Result<(), Unread> {
     let (now, model) = (host.now, &host.logs[reader.log]);
     let log = model.log();
@@ -116,7 +117,7 @@ fn ask(host: &mut Host, reader: &mut Reader) -> Result<(), Unread> {
         }
         Question::FirstAt(time, search) => (search.first_at(&log, *time, find)?, first_at(model, *time)),
         Question::Largest(search) => {
-            // As on the disk, a batch counts whole if the log starts inside of it.
+            // As in the local log, the entire batch counts if the log start offset is inside it.
             let kept = model.batches.iter().filter(|(header, _)| header.next_offset() > model.start);
             let largest = kept.map(|(header, _)| header.max_timestamp).max();
             (search.largest(&log, Timestamp::NONE, find)?, largest.and_then(|time| first_at(model, time)))
@@ -126,7 +127,8 @@ fn ask(host: &mut Host, reader: &mut Reader) -> Result<(), Unread> {
     Ok(())
 }
 
-/// A reader does what a host does for it. Whether it has got its answer.
+/// Acts as the host for one reader: wakes the reader and retries its query. Returns whether the query
+/// completed.
 fn take_turn(host: &mut Host, readers: &mut [Reader], number: usize) -> bool {
     for partition in host.answered.drain(..) {
         let woken = readers.iter_mut().filter(|reader| reader.log == partition.partition.0 as usize);
@@ -137,7 +139,7 @@ fn take_turn(host: &mut Host, readers: &mut [Reader], number: usize) -> bool {
     if let Some(goal) = reader.waits_for {
         assert!(
             host.reads.is_waiting(host.logs[reader.log].partition, goal),
-            "a reader sleeps through its answer"
+            "a reader missed the wakeup for its completed read"
         );
         return false;
     }
@@ -191,7 +193,7 @@ fn run(seed: u64) -> usize {
         }
         assert!(host.gets.len() <= limits.gets_max);
     }
-    // After calm everybody gets an answer, and all memory is given back.
+    // Once the faults stop, every read completes and all memory is released.
     let mut left: Vec<usize> = (0..READERS).collect();
     for round in 0.. {
         left.retain(|number| !take_turn(&mut host, &mut readers, *number));
@@ -216,5 +218,5 @@ fn readers_cannot_tell_the_store_from_a_disk() {
     let answers: usize = (0..SEEDS)
         .map(|seed| std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed} fails")))
         .sum();
-    assert!(answers > 2000, "only {answers} questions were answered amid faults");
+    assert!(answers > 2000, "only {answers} queries completed while faults were injected");
 }

@@ -1,4 +1,5 @@
-//! One behaviour each. A batch has one record, whose time is ten times its offset; a block has two batches, and a piece eight.
+//! Tests of one cold read behaviour each. Every batch has one record, whose timestamp is ten times its offset.
+//! A block has two batches, and a chunk has eight.
 
 use super::*;
 use crate::names::ObjectKind;
@@ -21,7 +22,8 @@ fn host(settings: ColdSettings, partitions: i32, pieces: usize) -> Host {
     host
 }
 
-/// Reads until the store has said all it has to say. Where the answer ends.
+/// Retries a read of log 0, responding to all store requests, until it is no longer pending. Returns the end
+/// offset of the batches read.
 fn read_through(host: &mut Host, offset: i64) -> Result<i64, Unread> {
     for _ in 0..10 {
         match host.read(0, &wanted(offset, ALL)) {
@@ -29,7 +31,7 @@ fn read_through(host: &mut Host, offset: i64) -> Result<i64, Unread> {
             read => return read.map(|batches| end_of(&batches)),
         }
     }
-    panic!("the read at {offset} does not end");
+    panic!("the read at {offset} does not complete");
 }
 
 fn kinds(host: &mut Host) -> Vec<ObjectKind> {
@@ -54,7 +56,7 @@ fn a_read_goes_on_alone_and_readers_of_one_block_share_its_requests() {
 fn a_reader_that_goes_on_finds_its_blocks_and_new_pointers_cost_nothing() {
     let mut host = host(settings(1 << 20), 1, 3);
     let mut offset = read_through(&mut host, 0).unwrap();
-    assert_eq!(host.gets.len(), 3, "three blocks are on their way");
+    assert_eq!(host.gets.len(), 3, "three blocks are in flight");
     while offset < 24 {
         host.answer_all();
         let mut log = host.logs[0].log();
@@ -63,7 +65,7 @@ fn a_reader_that_goes_on_finds_its_blocks_and_new_pointers_cost_nothing() {
         offset = end_of(&host.reads.read(host.now, &log, &wanted(offset, ALL)).expect("it was read ahead"));
         host.settle();
     }
-    assert_eq!(host.asked.len(), 1 + 3 + 12, "one list, and each footer and block once");
+    assert_eq!(host.asked.len(), 1 + 3 + 12, "one manifest, and each footer and block once");
 }
 
 #[test]
@@ -74,20 +76,20 @@ fn a_hundred_readers_take_turns_with_memory_for_less_than_a_block() {
     let mut served = Vec::new();
     while served.len() < 300 {
         host.answer_all();
-        let number = host.answered.pop().expect("somebody is served").partition.0 as usize;
+        let number = host.answered.pop().expect("a read completes").partition.0 as usize;
         host.pass(SECOND / 2);
         offsets[number] =
-            end_of(&host.read(number, &wanted(offsets[number], ALL)).expect("its block has waited"));
+            end_of(&host.read(number, &wanted(offsets[number], ALL)).expect("the block stayed cached"));
         served.push(number);
         assert!(host.read(number, &wanted(offsets[number], ALL)).is_err());
-        // Their fetches come again and again.
+        // The other readers keep retrying their fetches.
         let waiting = (0..100).filter(|other| *other != number);
         waiting.for_each(|other| {
             _ = host.reads.read(host.now, &host.logs[other].log(), &wanted(offsets[other], 1));
         });
         host.settle();
     }
-    assert!(offsets.iter().all(|offset| (4..=8).contains(offset)), "nobody is left behind: {served:?}");
+    assert!(offsets.iter().all(|offset| (4..=8).contains(offset)), "no reader starves: {served:?}");
 }
 
 #[test]
@@ -128,7 +130,7 @@ fn requests_keep_to_their_number_and_their_rate() {
         host.pass(SECOND / 100);
     }
     let read_bytes = host.reads.figures().read_bytes;
-    assert!((75_000..=85_000).contains(&read_bytes), "three seconds, and one made up for: {read_bytes}");
+    assert!((75_000..=85_000).contains(&read_bytes), "three seconds plus a burst of one second: {read_bytes}");
 }
 
 #[test]
@@ -218,15 +220,16 @@ fn the_age_of_a_record_costs_no_request_for_a_piece() {
     assert_eq!(
         (written_at(&mut host, 3), host.asked.len()),
         (Some(70), 0),
-        "the pointer knows the first piece"
+        "the pointer describes the first chunk"
     );
     assert_eq!([written_at(&mut host, 17), written_at(&mut host, 17)], [None, Some(230)]);
     assert_eq!(kinds(&mut host), [ObjectKind::List, ObjectKind::Page]);
     assert_eq!(read_through(&mut host, 16), Ok(18));
-    assert_eq!(written_at(&mut host, 17), Some(170), "a reader's block knows better");
+    assert_eq!(written_at(&mut host, 17), Some(170), "a cached block gives a more precise time");
 }
 
-/// One fetch of a client for these partitions, which takes one batch of each. Returns how many bytes it gets.
+/// Simulates one fetch of `client`, which reads one batch at each `(log index, offset)` and advances the
+/// offsets. Returns the number of bytes read.
 fn fetch(host: &mut Host, client: u64, offsets: &mut [(usize, i64)]) -> usize {
     let mut bytes = 0;
     for (number, offset) in offsets {
@@ -255,7 +258,7 @@ fn a_slow_reader_of_many_partitions_costs_what_it_gets_and_leaves_room_for_anoth
     }
     let read = host.reads.figures().read_bytes as usize;
     assert!(read < delivered * 3 / 2, "{read} bytes are read for {delivered}");
-    assert!(slow.iter().all(|(_, offset)| *offset > 0), "no partition is left out");
+    assert!(slow.iter().all(|(_, offset)| *offset > 0), "no partition starves");
 
     let mut quick = [(200, 0)];
     let idle_fetches = (0..30).filter(|_| fetch(&mut host, 2, &mut quick) == 0).count();

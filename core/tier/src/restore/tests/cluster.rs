@@ -1,4 +1,4 @@
-//! What the controller of the new cluster makes of a plan.
+//! Tests how the controller of the new cluster applies a restore plan.
 
 use super::*;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
@@ -11,7 +11,7 @@ use highwater_core::security::{Acl, Operation, Pattern, Permission, ResourceType
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::RestoreResponse;
 
-/// An empty cluster with a store.
+/// The metadata of an initially empty cluster that has an object store and is the target of a restore.
 struct New {
     image: MetadataImage,
 }
@@ -52,7 +52,7 @@ impl New {
             .plan_restore(PlanContext { node: BrokerId(1), fixed: &fixed }, &restoration);
         assert!(
             plan.records.is_empty() || plan.response.error_code == ErrorCode::None,
-            "a refusal changes nothing"
+            "a rejected restore changes nothing"
         );
         self.image = self.image.replayed(&plan.records);
         self.image.assert_invariants();
@@ -105,13 +105,14 @@ fn a_smaller_cluster_takes_topics_with_their_ids_and_leaps_ahead() {
         new.image.config(&ConfigResource::Topic(orders[0].topic_id)).iter().map(|(k, v)| format!("{k}={v}")),
     );
     assert_eq!(own, ["min.insync.replicas=2", "remote.storage.enable=true"]);
-    assert!(new.image.producer_id_floor().0 > 3000, "brokers give up the blocks that they had");
+    assert!(new.image.producer_id_floor().0 > 3000, "brokers discard their old producer id blocks");
 
     let before = new.image.clone();
-    assert_eq!(new.restore(&plan.restoration), RestoreResponse::default(), "the request may come again");
+    assert_eq!(new.restore(&plan.restoration), RestoreResponse::default(), "the request is idempotent");
     assert_eq!(new.image, before);
 
-    // That cluster is lost before its first backup, and the next one must be ahead of it, too.
+    // If the new cluster is lost before its first backup, the next cluster's epochs and producer ids must
+    // exceed its values too.
     let again = lost.plan(Options { generation: 2, ..OPTIONS }).restoration;
     assert!(again.topics[0].partitions[0].leader_epoch.0 >= state_epoch(&new, orders[0]) + LEADER_EPOCH_LEAP);
     assert!(again.next_producer_id.0 >= new.image.next_producer_id().0 + PRODUCER_ID_LEAP);

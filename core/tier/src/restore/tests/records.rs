@@ -1,4 +1,4 @@
-//! What becomes of records, transactions and groups.
+//! Tests how a restore treats records, transactions and group offsets.
 
 use super::*;
 use crate::backup;
@@ -82,9 +82,9 @@ fn a_transaction_that_the_end_cuts_gets_the_marker_that_it_had() {
         let plan = lost.plan(OPTIONS);
         let ends = [Logged::Marker(Marker::Commit, producer(1)), Logged::Marker(Marker::Abort, producer(2))];
         assert_eq!(lost.restored(&plan, orders)[5..], ends);
-        assert_eq!(pointer_in(&plan, orders).uploaded_at, THEN, "a repair does not make the end younger");
+        assert_eq!(pointer_in(&plan, orders).uploaded_at, THEN, "a repair does not change the upload time");
         let torn = Vec::from_iter(plan.torn.iter().map(|torn| (torn.producer_id.0, torn.partitions.len())));
-        assert_eq!(torn, [(1, 1)], "only the committed one can lack records");
+        assert_eq!(torn, [(1, 1)], "only the committed transaction can lack records");
     }
 }
 
@@ -95,7 +95,8 @@ fn a_transaction_stays_aborted_although_the_last_piece_is_from_a_replica_that_ne
         let orders = lost.topic("orders", 1, settings)[0];
         let log = [batch(b"aborted", b"", Some(1)), batch(b"plain", b"", None), marker(Marker::Abort, 1)];
         let last = lost.save(orders, &log, 2)[1];
-        // The entry has the size of the footer, so the transaction gives way to one of a stranger.
+        // The manifest entry fixes the footer's size, so assign the aborted transaction to another producer
+        // instead of removing it.
         let object = lost.get(last.name(orders));
         let mut footer = Footer::decode(&object[last.bytes as usize..], &last).unwrap();
         footer.aborted[0].producer_id = ProducerId(2);
