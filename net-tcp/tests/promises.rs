@@ -1,5 +1,5 @@
-//! Memory follows the bytes that arrived, not those that were announced. Counted by the allocator, so this file
-//! has one test.
+//! Tests that the server allocates memory for the bytes that arrive, not for the length that a frame announces.
+//! A global allocator measures the usage, so this binary contains only one test.
 #![allow(unsafe_code, reason = "an allocator is unsafe to implement")]
 
 #[path = "net/common/mod.rs"]
@@ -45,12 +45,12 @@ async fn promised_bytes_cost_nothing() {
         tokio::task::yield_now().await;
     }
     let per_client = HELD.load(Relaxed).saturating_sub(before) / CLIENTS;
-    assert!(per_client <= 16 << 10, "{per_client} bytes for each promise");
+    assert!(per_client <= 16 << 10, "{per_client} bytes per announced frame");
     assert!(LARGEST.load(Relaxed) <= 64 << 10, "one allocation of {} bytes", LARGEST.load(Relaxed));
 
-    // A promise half kept costs what arrived, at most twice.
+    // A partially received frame uses at most twice the bytes that have arrived.
     let mut giver = house.connect(1 << 16);
-    // With the header of a request that is served: others end the connection at once.
+    // Send the header of a supported request, because any other header closes the connection immediately.
     let header = frame(SCRIPT, 1, 1, &[]).split_off(4);
     giver.send_raw(&[&(90_i32 << 20).to_be_bytes()[..], &header].concat()).await;
     let before = HELD.load(Relaxed);
@@ -63,7 +63,7 @@ async fn promised_bytes_cost_nothing() {
     let cost = HELD.load(Relaxed).saturating_sub(before);
     assert!(cost <= 7 << 20, "{cost} bytes for 3 MiB received");
 
-    // Silence gives the rest back.
+    // Idle connections release their buffers.
     let mut quiet: Vec<_> = (0..50).map(|_| house.connect(1 << 16)).collect();
     for client in &mut quiet {
         client.send(&[ECHO; 50_000]).await;
@@ -77,5 +77,5 @@ async fn promised_bytes_cost_nothing() {
     };
     tokio::time::timeout(std::time::Duration::from_secs(30), released)
         .await
-        .expect("buffers of silent connections");
+        .expect("idle connections release their buffers");
 }

@@ -1,7 +1,8 @@
-//! Backups of the metadata: `metadata/{generation}-{offset}-{time}`.
+//! Metadata backups, stored as `metadata/{generation}-{offset}-{time}`.
 //!
-//! The metadata hold the pointers of all partitions, so this one object names a whole cluster. It has the users' credentials and
-//! all other settings that were made while the cluster ran, but not the keys of the store itself.
+//! The metadata contain the manifest pointers of all partitions, so this one object references the data of the
+//! entire cluster. A backup includes user credentials and all dynamic configuration, except the credentials for
+//! the object store and for mirror sources.
 
 use crate::sealed::{self, FormatError, Tag};
 use crate::store::{Store, StoreError};
@@ -17,27 +18,29 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// Below it lie the backups.
+/// The name prefix of metadata backups in the object store.
 pub const BACKUPS: &str = "metadata/";
 
-/// The clocks of two nodes may differ so much without one of them being wrong.
+/// The maximum tolerated difference between the clocks of two nodes, in milliseconds.
 const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 const TAG: Tag = *b"HWmd";
 
-/// Names a backup. Names sort in the order of the metadata, whatever the clocks said.
+/// The parsed object name of a metadata backup. Names sort by generation and metadata offset, so wrong clocks
+/// do not affect their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BackupName {
-    /// The claim under which it was written.
+    /// The generation of the ownership marker under which the backup was written.
     pub generation: u32,
-    /// The end of the metadata log that it is the replay of.
+    /// The metadata log offset up to which the backed-up image was replayed (exclusive).
     pub offset: Offset,
-    /// When it was written.
+    /// The wall-clock time at which the backup was written.
     pub time: Timestamp,
 }
 
 impl BackupName {
-    /// Reads a name. `None` for any that we would not have written.
+    /// Parses the object name of a backup. Returns `None` unless `name` has exactly the form that `Display`
+    /// produces.
     pub fn parse(name: &str) -> Option<Self> {
         let mut fields = name.strip_prefix(BACKUPS)?.split('-');
         let parsed = Self {
@@ -48,7 +51,8 @@ impl BackupName {
         (parsed.to_string() == name).then_some(parsed)
     }
 
-    /// Whether its time lies so far ahead that a clock was wrong.
+    /// Whether the backup's timestamp is ahead of `now` by more than the tolerated clock skew, which indicates
+    /// a wrong clock.
     pub const fn is_from_future(&self, now: Timestamp) -> bool {
         self.time.ms_since(now) > CLOCK_SKEW_MS_MAX
     }
@@ -60,32 +64,34 @@ impl fmt::Display for BackupName {
     }
 }
 
-/// The metadata of a cluster at one moment.
+/// A decoded backup of a cluster's metadata at one offset.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Backup {
-    /// Its object.
+    /// The name of the backup's object in the store.
     pub name: BackupName,
-    /// What it holds.
+    /// The metadata image that the backup contains.
     pub image: MetadataImage,
 }
 
+/// The serialized form of a metadata backup.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     name: BackupName,
-    /// Each as in the metadata log, with its own version.
+    /// The records of the metadata snapshot. Each is encoded as in the metadata log, with its own version.
     records: Vec<Vec<u8>>,
 }
 
-/// Why a backup cannot be loaded.
+/// The reason why a metadata backup cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// The request has failed, or the object is gone.
+    /// The store request failed, or the backup object does not exist.
     #[error("the backup {0} cannot be read: {1}")]
     Store(BackupName, StoreError),
-    /// Its bytes are damaged, or no backup.
+    /// The object is corrupt or is not a valid backup.
     #[error("the backup {0} cannot be read: {1}")]
     Format(BackupName, FormatError),
-    /// Its cluster had this level of `highwater.metadata.version`, which this release does not know.
+    /// The backup's cluster used this level of `highwater.metadata.version`, which is newer than this release
+    /// supports.
     #[error(
         "the backup {0} needs a newer release: its cluster had level {1} of {FORMAT_FEATURE}, and \
          this release knows up to {FORMAT_NEWEST}"
@@ -93,7 +99,7 @@ pub enum BackupError {
     NewerLevel(BackupName, i16),
 }
 
-/// The name and the bytes of a backup of committed metadata.
+/// Encodes a committed metadata image as a backup, and returns the object's name and contents.
 pub fn encode(generation: u32, image: &MetadataImage, now: Timestamp) -> (BackupName, Bytes) {
     let name = BackupName { generation, offset: image.offset(), time: now.max(Timestamp(0)) };
     let records = image.snapshot();
@@ -102,21 +108,23 @@ pub fn encode(generation: u32, image: &MetadataImage, now: Timestamp) -> (Backup
     (name, sealed::seal(TAG, &Stored { name, records }))
 }
 
-/// Somebody who may only read the store must not find the key there that writes and deletes.
+/// Whether the record holds a sensitive or unknown object store setting. Backups omit these, so that read
+/// access to the store does not reveal a key that can write and delete.
 fn is_key_of_store(record: &Record) -> bool {
     let Record::Config { name, .. } = record else { return false };
     let is_of_store = name.starts_with("highwater.tiering.") || name.starts_with("rsm.config.");
     is_of_store && BROKER.definition(name).is_none_or(|definition| definition.is_sensitive())
 }
 
-/// A restore brings no mirrors back, so the store need not have the login to another cluster.
+/// Encodes a metadata record, blanking a mirror's client credentials. A restore does not recreate mirrors, so
+/// the backup does not need them.
 fn encode_without_login(record: &Record) -> Vec<u8> {
     let Record::Mirror(MirrorRecord::Mirror(name, Some(mirror))) = record else { return record.encode() };
     let mirror = Mirror { client: Secret::default(), ..(**mirror).clone() };
     Record::Mirror(MirrorRecord::Mirror(name.clone(), Some(Box::new(mirror)))).encode()
 }
 
-/// Writes a backup of committed metadata.
+/// Writes a backup of a committed metadata image to the store, and returns its name.
 pub async fn write(
     store: &dyn Store,
     generation: u32,
@@ -128,7 +136,7 @@ pub async fn write(
     Ok(name)
 }
 
-/// All backups, the oldest first.
+/// Lists all metadata backups in the store, oldest first.
 pub async fn list(store: &dyn Store) -> Result<Vec<BackupName>, StoreError> {
     let mut names = Vec::new();
     let mut after: Option<String> = None;
@@ -142,18 +150,18 @@ pub async fn list(store: &dyn Store) -> Result<Vec<BackupName>, StoreError> {
     Ok(names)
 }
 
-/// The newest of these backups that was written at `time` or before.
+/// Returns the newest backup in `names` that was written at or before `time`.
 pub fn newest_at(names: &[BackupName], time: Timestamp) -> Option<BackupName> {
     names.iter().filter(|name| name.time <= time).max().copied()
 }
 
-/// Reads a backup.
+/// Downloads and decodes a metadata backup.
 pub async fn load(store: &dyn Store, name: BackupName) -> Result<Backup, BackupError> {
     let bytes = store.get(&name.to_string(), None).await.map_err(|error| BackupError::Store(name, error))?;
     decode(name, &bytes)
 }
 
-/// The backup that an object of this name holds.
+/// Decodes and validates `bytes` as the contents of the backup object `name`.
 pub fn decode(name: BackupName, bytes: &[u8]) -> Result<Backup, BackupError> {
     let malformed = |why| BackupError::Format(name, FormatError::Malformed(why));
     let stored: Stored = sealed::open(TAG, bytes).map_err(|error| BackupError::Format(name, error))?;
@@ -167,7 +175,7 @@ pub fn decode(name: BackupName, bytes: &[u8]) -> Result<Backup, BackupError> {
             return Err(malformed("its records contradict each other"));
         }
         image.replay(&record);
-        // A snapshot has the features before every record that depends on their levels.
+        // In a snapshot, feature records precede all records that depend on their levels.
         let level = image.level(FORMAT_FEATURE);
         if level > FORMAT_NEWEST {
             return Err(BackupError::NewerLevel(name, level));
@@ -180,7 +188,8 @@ pub fn decode(name: BackupName, bytes: &[u8]) -> Result<Backup, BackupError> {
     Ok(Backup { name, image })
 }
 
-/// Whether a snapshot can go on with this record. [`MetadataImage::replay`] trusts its input, and panics on a contradiction.
+/// Whether `record` is a valid next snapshot record for `image`. This check is needed because
+/// [`MetadataImage::replay`] trusts its input and panics on an inconsistent record.
 fn can_follow(image: &MetadataImage, record: &Record) -> bool {
     match record {
         Record::Cluster { .. } => image.cluster_id().is_none(),
@@ -213,39 +222,42 @@ fn can_follow(image: &MetadataImage, record: &Record) -> bool {
     }
 }
 
-/// Whether a cluster has claimed a generation for a restore that its metadata do not have yet. A backup of it would be the
-/// newest, and would lead the sweep to delete all that is still to be restored.
+/// Whether the cluster has acquired `generation` for a restore that its metadata do not reflect yet. No backup
+/// may be written in that state: it would be the newest, so garbage collection would delete all data that is
+/// still to be restored.
 pub const fn awaits_restore(image: &MetadataImage, generation: u32) -> bool {
     image.restored_generation() < generation
 }
 
-/// Decides when the active controller writes a backup. A new controller begins with a new schedule, and so writes one at once.
+/// Decides when the active controller writes a metadata backup. A new controller starts with an empty schedule,
+/// so its first backup is due immediately.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Schedule {
     last: Option<(BackupName, Instant)>,
 }
 
 impl Schedule {
-    /// The last backup that was written.
+    /// Returns the name of the last backup recorded in this schedule, if any.
     pub fn last(&self) -> Option<BackupName> {
         self.last.map(|(name, _)| name)
     }
 
-    /// Whether the last backup holds these metadata. One that a wrong clock has dated ahead does not count: the sweep would wait
-    /// for that date.
+    /// Whether the last backup matches `generation` and the offset of `image`. A backup dated in the future by
+    /// a wrong clock does not count, because garbage collection would wait for that date.
     pub fn is_current(&self, now: Now, generation: u32, image: &MetadataImage) -> bool {
         self.last().is_some_and(|last| {
             last.generation == generation && last.offset == image.offset() && !last.is_from_future(now.wall)
         })
     }
 
-    /// Whether to write a backup of these committed metadata now.
+    /// Whether a backup of the committed `image` is due: `interval` has elapsed, the last backup is outdated,
+    /// and no restore is pending.
     pub fn is_due(&self, now: Now, interval: Duration, generation: u32, image: &MetadataImage) -> bool {
         let has_rested = self.last.is_none_or(|(_, at)| now.mono.since(at) >= interval);
         has_rested && !self.is_current(now, generation, image) && !awaits_restore(image, generation)
     }
 
-    /// The store has taken a backup that was begun at `at`.
+    /// Records that the backup `name`, whose upload started at `started_at`, is now in the store.
     pub const fn written(&mut self, at: Instant, name: BackupName) {
         self.last = Some((name, at));
     }

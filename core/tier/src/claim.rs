@@ -1,10 +1,11 @@
-//! Which cluster may write to a store and delete from it.
+//! Ownership markers, which determine the cluster that may write to a store and delete from it.
 //!
-//! The first cluster writes `claims/0000` with a conditional PUT. Each restore writes the next generation, and the newest claim
-//! counts. Nothing deletes a claim.
+//! The first cluster writes `claims/0000` with a conditional PUT. Each restore writes the marker of the next
+//! generation, and the newest marker identifies the owner. Highwater never deletes a marker.
 //!
-//! A cluster finds out only at its next look that it was overtaken. What it writes until then does no harm, because every name
-//! has the generation in it. The sweep looks before each batch of deletions.
+//! A cluster notices that it has been superseded only when it next checks the markers. Its writes until then
+//! are harmless, because every object name contains the generation. Garbage collection checks the markers
+//! before each batch of deletions.
 
 use crate::backup::{self, BackupError};
 use crate::sealed::{self, FormatError, Tag};
@@ -15,51 +16,55 @@ use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Below it lie the claims.
+/// The name prefix of ownership markers in the object store.
 pub const CLAIMS: &str = "claims/";
 
 const TAG: Tag = *b"HWcl";
 
-/// One cluster, from its founding to the loss of its metadata.
+/// The identity of a cluster as the owner of a store. It lasts from the cluster's bootstrap until the loss of
+/// its metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// The id by which people know it.
+    /// The Kafka cluster id, as shown to operators.
     pub cluster_id: String,
-    /// [`MetadataImage::store_mark`]. After the loss of all disks, people often found the new cluster with the old id.
+    /// The random number from [`MetadataImage::store_mark`]. It distinguishes clusters with the same id: after
+    /// losing all disks, operators often bootstrap the new cluster with the old id.
     pub mark: u64,
 }
 
 impl Owner {
-    /// The cluster of these metadata; `None` until its controller has drawn the mark.
+    /// Returns the identity of the cluster with this metadata image, or `None` until its controller has
+    /// generated the store mark.
     pub fn of(image: &MetadataImage) -> Option<Self> {
         Some(Self { cluster_id: image.cluster_id()?.to_owned(), mark: image.store_mark()? })
     }
 }
 
-/// A cluster's right to a store.
+/// The object that records which cluster owns a store in one generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// 0 for the first cluster, and one more for each restore.
+    /// The ownership generation: 0 for the first cluster, incremented by each restore or reclaim.
     pub generation: u32,
-    /// Who has made it.
+    /// The cluster that wrote the marker.
     pub owner: Owner,
-    /// When.
+    /// The wall-clock time at which the marker was written.
     pub at: Timestamp,
 }
 
-/// What a store is to a cluster.
+/// Whether a store belongs to the local cluster, to another cluster or to none, according to its newest
+/// ownership marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The newest claim is the cluster's own.
+    /// The newest ownership marker belongs to the local cluster.
     Ours(Claim),
-    /// The newest claim is another cluster's.
+    /// The newest ownership marker belongs to another cluster.
     Foreign(Claim),
-    /// The store has no claim.
+    /// The store contains no ownership marker.
     Unclaimed,
 }
 
 impl Standing {
-    /// What a store with this newest claim is to `owner`.
+    /// Classifies a store for the cluster `owner`, given the store's newest ownership marker.
     pub fn of(newest: Option<Claim>, owner: &Owner) -> Self {
         match newest {
             Some(claim) if claim.owner == *owner => Self::Ours(claim),
@@ -68,7 +73,7 @@ impl Standing {
         }
     }
 
-    /// The newest claim, whoever has made it.
+    /// Returns the store's newest ownership marker, regardless of its owner.
     pub const fn claim(&self) -> Option<&Claim> {
         match self {
             Self::Ours(claim) | Self::Foreign(claim) => Some(claim),
@@ -76,7 +81,7 @@ impl Standing {
         }
     }
 
-    /// The generation under which the cluster writes; `None` if it may not.
+    /// Returns the generation under which the local cluster writes, or `None` if it does not own the store.
     pub const fn generation(&self) -> Option<u32> {
         match self {
             Self::Ours(claim) => Some(claim.generation),
@@ -84,28 +89,29 @@ impl Standing {
         }
     }
 
-    /// The generation that a restore claims.
+    /// Returns the generation that a restore must acquire: one above the newest marker's, or 0 if there is no
+    /// marker.
     pub fn next_generation(&self) -> u32 {
         self.claim().map_or(0, |claim| claim.generation.saturating_add(1))
     }
 }
 
-/// Why a claim cannot be read or made.
+/// The reason why a store's ownership cannot be determined or acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimError {
-    /// A request has failed.
+    /// A request to the object store failed.
     Store(StoreError),
-    /// The newest claim cannot be read, so its owner is unknown.
+    /// The newest ownership marker cannot be decoded, so the store's owner is unknown.
     Unreadable {
         generation: u32,
-        /// What is wrong with it.
+        /// The error from decoding the marker.
         why: FormatError,
     },
-    /// The cluster has uploaded records, but this store has no trace of it.
+    /// The cluster has uploaded records, but this store contains neither its ownership marker nor its backups.
     WrongStore,
-    /// The store has no claim, but its newest backup is of this other cluster.
+    /// The store has no ownership marker, and its newest backup belongs to another cluster, which has this id.
     ForeignBackup(String),
-    /// The store lacks a claim, and the backup that would say whose it is cannot be read.
+    /// An ownership marker is missing, and the backup that would identify the owner cannot be loaded.
     Backup(BackupError),
 }
 
@@ -139,7 +145,7 @@ impl From<StoreError> for ClaimError {
     }
 }
 
-/// The name of a generation's claim.
+/// Returns the object name of the ownership marker for `generation`.
 pub fn name(generation: u32) -> String {
     format!("{CLAIMS}{generation:04}")
 }
@@ -149,14 +155,15 @@ fn generation_of(listed: &str) -> Option<u32> {
     (name(generation) == listed).then_some(generation)
 }
 
-/// The newest claim. A caller that has seen a claim passes its generation, which saves the listing.
+/// Reads the store's newest ownership marker, if any. A caller that already knows a marker passes its
+/// generation to avoid a listing.
 pub async fn newest(store: &dyn Store, seen: Option<u32>) -> Result<Option<Claim>, ClaimError> {
     if let Some(seen) = seen
         && let Some(claim) = newest_from(store, seen).await?
     {
         return Ok(Some(claim));
     }
-    // A listing may miss the newest claims, and may show one that somebody has deleted.
+    // A listing may omit the newest markers, and may include a marker that has been deleted.
     for listed in listed_generations(store).await?.into_iter().rev() {
         if let Some(claim) = newest_from(store, listed).await? {
             return Ok(Some(claim));
@@ -165,7 +172,8 @@ pub async fn newest(store: &dyn Store, seen: Option<u32>) -> Result<Option<Claim
     newest_from(store, 0).await
 }
 
-/// Reads claims until one is missing. The first may be missing, too, if somebody has deleted it.
+/// Reads markers from generation `first` upwards until one is missing, and returns the last one. A missing
+/// marker at `first` itself is skipped, because it may have been deleted externally.
 async fn newest_from(store: &dyn Store, first: u32) -> Result<Option<Claim>, ClaimError> {
     let mut found = None;
     for generation in first..=u32::MAX {
@@ -201,7 +209,7 @@ fn decode(generation: u32, bytes: &[u8]) -> Result<Claim, ClaimError> {
     Ok(claim)
 }
 
-/// Whether the store has a claim behind this generation. It costs one request.
+/// Whether the store contains the ownership marker of the generation after `generation`. Costs one request.
 pub async fn is_overtaken(store: &dyn Store, generation: u32) -> Result<bool, StoreError> {
     let Some(next) = generation.checked_add(1) else { return Ok(false) };
     match store.get(&name(next), None).await {
@@ -211,7 +219,8 @@ pub async fn is_overtaken(store: &dyn Store, generation: u32) -> Result<bool, St
     }
 }
 
-/// Claims a generation, unless somebody has, and tells whose the store is then. It can be repeated after an error.
+/// Writes the ownership marker for `generation` unless it exists, and returns the resulting ownership status.
+/// Safe to retry after an error.
 pub async fn claim(
     store: &dyn Store,
     generation: u32,
@@ -220,7 +229,8 @@ pub async fn claim(
 ) -> Result<Standing, ClaimError> {
     let claim = Claim { generation, owner: owner.clone(), at: now };
     let put = store.put_new(&name(generation), sealed::seal(TAG, &claim)).await;
-    // A PUT that has failed may have taken effect, and a taken name may be our own earlier attempt. Only a GET tells.
+    // A failed PUT may have taken effect, and an existing marker may be from our own earlier attempt. Only a
+    // GET shows the outcome.
     match (newest_from(store, generation).await?, put) {
         (Some(newest), _) => Ok(Standing::of(Some(newest), owner)),
         (None, Err(error)) => Err(error.into()),
@@ -228,7 +238,8 @@ pub async fn claim(
     }
 }
 
-/// Whether a cluster may take a store back: it has had a claim there, or the store has no backup of another one.
+/// Whether `owner` may reclaim the store: the marker of its own generation is there, or the newest backup is
+/// its own, or there is no backup.
 pub async fn was_ever_of(
     store: &dyn Store,
     owner: &Owner,
@@ -238,7 +249,7 @@ pub async fn was_ever_of(
     match store.get(&name(generation), None).await {
         Ok(bytes) if decode(generation, &bytes).is_ok_and(|claim| claim.owner == *owner) => return Ok(true),
         Err(error) if error.kind != StoreErrorKind::NotFound => return Err(error.into()),
-        // Its claim may be damaged, or deleted.
+        // The cluster's marker may be corrupt or deleted, so check the backups.
         _ => {}
     }
     let Some(newest) = backup::list(store).await?.pop() else { return Ok(true) };
@@ -246,15 +257,18 @@ pub async fn was_ever_of(
     Ok(Owner::of(&writer).as_ref() == Some(owner))
 }
 
-/// Whether a new store must have a pointer's objects. Otherwise the disks have its records, and upload them again.
+/// Whether a store that the cluster switches to must already contain the objects of `pointer`. If not, the
+/// records are still on local disks, and the brokers upload them again.
 pub fn is_needed(image: &MetadataImage, pointer: &Pointer) -> bool {
     pointer.has_records() && (pointer.kind != PointerKind::Saved || !image.takes_store_lease())
 }
 
-/// What the active controller does about a store that is not the cluster's. It claims a store that nobody has used, and writes
-/// the cluster's claim again if somebody has deleted it. It never takes a store from another cluster.
+/// Tries to make the cluster the owner of a store, and returns the resulting status. The active controller
+/// calls this. It acquires an unused store, and rewrites the cluster's own marker if that was deleted. It never
+/// takes a store from another cluster.
 ///
-/// `may_be_unmounted`: the store is a directory that the cluster has used before. That it is empty does not show that it is lost.
+/// Pass `may_be_unmounted` if the store is a directory that the cluster has used before. An empty directory may
+/// then be merely unmounted, and is no evidence that the data are lost.
 pub async fn establish(
     store: &dyn Store,
     standing: Standing,
@@ -267,7 +281,7 @@ pub async fn establish(
         return Ok(standing);
     }
     let newest_backup = backup::list(store).await?.pop();
-    // Only the owner of a claim writes backups of its generation.
+    // Only the owner of a generation's marker writes backups of that generation.
     if let Some(orphan) = newest_backup.filter(|name| name.generation >= standing.next_generation()) {
         let writer = backup::load(store, orphan).await.map_err(ClaimError::Backup)?.image;
         if Owner::of(&writer).as_ref() == Some(&owner) {

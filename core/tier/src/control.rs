@@ -1,4 +1,5 @@
-//! What `highwater backup` and the active controller say to each other. It travels in the request Restore.
+//! The messages between the `highwater backup` command and the active controller. They are carried in the
+//! Restore request and its response.
 
 use crate::backup::BackupName;
 use crate::upload::Shortfall;
@@ -7,125 +8,138 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// No restoration begins with this byte, so an earlier release refuses the request.
+/// The first byte of an encoded control request. No encoded restoration starts with this byte, so older
+/// releases reject the request.
 const MARK: u8 = 0xff;
 
-/// What the command wants.
+/// A request from `highwater backup` to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The backups, and what the newest one has.
+    /// Queries the list of backups, and how much of each topic the newest backup covers.
     Status,
-    /// A backup now. It goes on in the background, and the command asks again with the same number until it is done.
+    /// Starts a backup immediately. The backup runs in the background, and the command polls by repeating the
+    /// request with the same id.
     BackUp(Order),
-    /// The store, under the claim of the next generation.
+    /// Takes ownership of the store back by writing the ownership marker of the next generation.
     Reclaim {
-        /// The generation of the claim that the operator has been shown; `None` if the store had none.
+        /// The generation of the newest marker as shown to the operator, or `None` if the store had no marker.
+        /// Nothing is reclaimed if the generation has changed since.
         after: Option<u32>,
-        /// Whether to take it. Otherwise the answer only says who has it.
+        /// Whether to take ownership. If false, the request is a dry run that only reports the current owner.
         executes: bool,
     },
 }
 
-/// A backup that is wanted now.
+/// An operator's request for an immediate backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Random.
+    /// A random number that identifies the request when the command polls for the result.
     pub number: u64,
-    /// The names of the topics; all if there are none.
+    /// The names of the topics to back up. Empty means all topics.
     pub topics: Vec<String>,
-    /// Whether the store is searched for lost objects first.
+    /// Whether to check the store for missing objects before the backup.
     pub audits: bool,
-    /// Whether every log that is whole on its disk is uploaded anew.
+    /// Whether to upload again every log that is complete on its local disk.
     pub is_anew: bool,
-    /// Whether a tiered partition whose list is lost gives up the records that its disk lacks.
+    /// Whether a tiered partition whose manifest is lost abandons the records that are no longer on its local
+    /// disk.
     pub gives_up_lost: bool,
 }
 
-/// What the controller answers.
+/// The active controller's reply to a [`BackupControlRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// To [`Command::Status`].
+    /// The reply to [`BackupControlRequest::Status`].
     Status(Status),
-    /// The backup waits for this.
+    /// The backup is still running. The text describes what it is waiting for.
     Waiting(String),
-    /// The backup is written.
+    /// The backup has been written. The value lists any requested data that it lacks.
     BackedUp(Gaps),
-    /// To [`Command::Reclaim`].
+    /// The reply to [`BackupControlRequest::Reclaim`]: the store's ownership after the request.
     Owner(Ownership),
 }
 
-/// What a backup lacks of that which was ordered.
+/// The requested data that a completed backup does not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gaps {
-    /// The objects that are missing, and whose records no disk has.
+    /// The objects that are missing from the store, and whose records are not on any local disk.
     pub missing: Vec<Missing>,
-    /// Partitions, as `topic-number`, whose leaders could not do everything.
+    /// The partitions, as `topic-number`, whose leaders could not complete the upload, each with the reason.
     pub shortfalls: Vec<(String, Shortfall)>,
 }
 
-/// An object that the store has lost.
+/// An object that the cluster's metadata reference, but that is missing from the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
-    /// Its partition, as `topic-number`.
+    /// The object's partition, as `topic-number`.
     pub partition: String,
-    /// Its name.
+    /// The object's name in the store.
     pub object: String,
-    /// Whether it is the list, without which none of the partition's objects can be read.
+    /// Whether the object is the partition's manifest, without which none of the partition's objects can be
+    /// read.
     pub is_list: bool,
 }
 
-/// The backups of a cluster.
+/// The state of a cluster's backups, as reported by `highwater backup status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// `highwater.tiering.url`
+    /// The URL of the object store (`highwater.tiering.url`).
     pub url: String,
-    /// The backups of this cluster in the store, the oldest first.
+    /// This cluster's metadata backups in the store, oldest first.
     pub backups: Vec<BackupName>,
-    /// For how many milliseconds the metadata have had changes that no backup has.
+    /// The time in milliseconds for which the metadata have had changes that are in no backup. Zero if the
+    /// newest backup is current.
     pub behind_ms: u64,
-    /// `highwater.tiering.interval.ms`
+    /// The configured upload interval in milliseconds (`highwater.tiering.interval.ms`).
     pub interval_ms: u64,
-    /// Why the controller cannot use the store as it should.
+    /// A description of the problem that prevents the controller from using the store normally, if there is
+    /// one.
     pub fault: Option<String>,
-    /// Whether it may write there: it holds the lease, or its cluster has none.
+    /// Whether the controller may write to the store: its cluster owns the store, and either holds the lease or
+    /// uses no lease.
     pub may_write: bool,
-    /// What the last search for lost objects has found, and no disk has made good since.
+    /// The objects that the last audit found missing, and that have not been uploaded again from a local disk
+    /// since.
     pub missing: Vec<Missing>,
-    /// The topics that the cluster has now.
+    /// The backup status of each topic that currently exists in the cluster.
     pub topics: Vec<TopicStatus>,
 }
 
-/// A topic of a [`Status`].
+/// The backup and upload progress of one topic, as part of a [`BackupOverview`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicStatus {
     pub name: String,
-    /// Whether its new records are uploaded.
+    /// Whether the topic's configuration causes its new records to be uploaded.
     pub is_uploaded: bool,
-    /// For each partition, where the newest backup ends, and when that end was uploaded.
+    /// For each partition, the end offset in the newest backup and the time at which it was uploaded. `None` if
+    /// that backup does not cover the partition.
     pub ends: Vec<Option<(Offset, Timestamp)>>,
-    /// The same for what is uploaded by now, which the next backup will have.
+    /// For each partition, the end offset uploaded so far and the time of that upload, or `None` if there is no
+    /// upload. The next backup will cover these records.
     pub uploads: Vec<Option<(Offset, Timestamp)>>,
 }
 
-/// Whose a store is.
+/// The controller's report on which cluster owns a store, for `highwater backup reclaim`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ownership {
-    /// The generation of the newest claim, and the id of its cluster.
+    /// The generation of the newest ownership marker and the id of the cluster that wrote it. `None` if the
+    /// store has no marker.
     pub claim: Option<(u32, String)>,
-    /// Whether this cluster holds it, and nobody has contested that.
+    /// Whether this cluster owns the store, with no foreign lease, no contest by another cluster and no pending
+    /// restore.
     pub is_settled: bool,
-    /// Whether the store has only another cluster's backups, so that there is nothing to give back to this one.
+    /// Whether the store contains only another cluster's backups, so that this cluster has nothing to reclaim.
     pub was_never_ours: bool,
-    /// The topics of which the newest backup has records that this cluster has not uploaded itself.
+    /// The topics for which the newest backup contains records that this cluster has not uploaded itself.
     pub topics_ahead: Vec<String>,
-    /// When that backup was written.
+    /// The time of the newest backup, if another cluster or a copy of this cluster wrote it.
     pub newest_backup_at: Option<Timestamp>,
-    /// The node of another cluster that still renews the lease.
+    /// The node of another cluster that is still renewing the store's lease, if there is one.
     pub held_by: Option<BrokerId>,
 }
 
 impl Status {
-    /// Leaves out all that it says of other topics.
+    /// Removes the entries and missing objects of all topics for which `is_selected` returns false.
     pub fn retain_topics(&mut self, is_meant: impl Fn(&str) -> bool) {
         self.topics.retain(|topic| is_meant(&topic.name));
         self.missing.retain(|it| it.partition.rsplit_once('-').is_none_or(|(topic, _)| is_meant(topic)));
@@ -133,24 +147,25 @@ impl Status {
 }
 
 impl Command {
-    /// The bytes of the request.
+    /// Encodes the request as the payload of a Restore request.
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![MARK]).expect("postcard can write all of it").into()
+        postcard::to_extend(self, vec![MARK]).expect("postcard can serialize every field").into()
     }
 
-    /// Reads what [`Command::encode`] has written.
+    /// Decodes the output of [`BackupControlRequest::encode`]. Returns `None` if the bytes are not a control
+    /// request.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes.strip_prefix(&[MARK])?).ok()
     }
 }
 
 impl Answer {
-    /// The bytes of the response.
+    /// Encodes the reply as the payload of a Restore response.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("postcard can write all of it").into()
+        postcard::to_allocvec(self).expect("postcard can serialize every field").into()
     }
 
-    /// Reads what [`Answer::encode`] has written.
+    /// Decodes the output of [`BackupControlReply::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }

@@ -1,13 +1,18 @@
-//! Which of several running clusters with one identity may write: `leases/{generation}-{term}`.
+//! The store lease, which decides which of several running clusters with the same identity may write. Each term
+//! is an object named `leases/{generation}-{term}`.
 //!
-//! A [claim](crate::claim) names a cluster by its metadata, so a copy of the disks has it, too. Therefore each new active
-//! controller takes the next term of the lease with a conditional PUT, and writes a token into it that only its own cluster knows
-//! ([`StoreLease`](highwater_core::metadata::StoreLease)). It renews the lease while it leads, and releases it afterwards.
+//! An [ownership marker](crate::ownership) identifies a cluster by its metadata, so it also matches a cluster
+//! that runs on a copy of the disks. Therefore each new active controller acquires the next term of the lease
+//! with a conditional PUT, and writes a token into it that only its own cluster knows
+//! ([`StoreLease`](highwater_core::metadata::StoreLease)). The controller renews the lease while it leads, and
+//! releases it afterwards.
 //!
-//! A cluster that finds a token which it did not draw writes and deletes no more. Nobody can tell which of the two clusters is
-//! the real one, so it also *contests* the generation, and from then on the other one deletes nothing either.
+//! A cluster that finds a token which it did not generate stops writing and deleting. It cannot determine which
+//! of the two clusters is the original, so it also *contests* the generation, which stops the other cluster
+//! from deleting as well.
 //!
-//! Safety rests on terms alone. Times only decide how long a successor waits, so that a copy does not take a lease that is in use.
+//! Safety depends only on terms. Times decide only how long a successor waits, so that a copy does not acquire
+//! a lease that is in use.
 
 use crate::sealed::{self, Tag};
 use crate::store::{Store, StoreError, StoreErrorKind};
@@ -19,50 +24,52 @@ use std::time::Duration;
 
 const TAG: Tag = *b"HWle";
 
-/// The clocks of two nodes may differ so much without one of them being wrong.
+/// The maximum tolerated difference between the clocks of two nodes.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// A deposed controller, and its requests that are still under way, may renew a lease for so long.
+/// The maximum time for which a deposed controller, including its in-flight requests, can still renew a lease.
 const STRAGGLING_MAX: Duration = Duration::from_secs(20);
 
-/// How often the holder renews its lease, given `highwater.tiering.metadata.interval.ms`.
+/// Returns the interval at which the holder renews its lease, given `highwater.tiering.metadata.interval.ms`.
 pub fn renewal_interval(backup_interval: Duration) -> Duration {
     backup_interval.clamp(Duration::from_millis(100), Duration::from_secs(10))
 }
 
-/// One term of the lease.
+/// One term of the store lease, which permits one controller's cluster to write to the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The generation of the claim.
+    /// The generation of the ownership marker to which the lease belongs.
     pub generation: u32,
-    /// 0 for the first controller of a generation, and one more for each successor.
+    /// The term number: 0 for the first controller of a generation, incremented by each successor.
     pub term: u64,
-    /// The random number that the holder's cluster has committed.
+    /// A random number that the holder's cluster has committed to its metadata. A cluster recognizes its own
+    /// terms by this token.
     pub token: u64,
-    /// The holder.
+    /// The controller node that holds the lease.
     pub node: BrokerId,
-    /// How often it has renewed the lease.
+    /// The number of times that the holder has renewed this term.
     pub renewals: u64,
-    /// When it did so last.
+    /// The wall-clock time of the last renewal, by the holder's clock.
     pub renewed_at: Timestamp,
-    /// How long it rests between two renewals.
+    /// The holder's interval between renewals.
     pub interval: Duration,
-    /// Whether it has ceased to be the active controller.
+    /// Whether the holder has released the lease because it is no longer the active controller.
     pub is_released: bool,
 }
 
 impl Lease {
-    /// After so long a silence, its holder counts as gone.
+    /// Returns the time without a renewal after which the lease expires.
     pub fn duration(&self) -> Duration {
         self.interval.saturating_mul(3).saturating_add(Duration::from_secs(1))
     }
 
-    /// The time since its last renewal, by this clock.
+    /// Returns the time from the last renewal to `now`, or zero if the renewal is dated later.
     pub fn age(&self, now: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(now.ms_since(self.renewed_at)).unwrap_or(0))
     }
 
-    /// Writes a new term. Whether the store has this one then: a PUT that has failed may have taken effect.
+    /// Tries to create this term with a conditional PUT, and returns whether the store now holds it with this
+    /// token. Reads the term back, because a failed PUT may have taken effect.
     pub async fn take(&self, store: &dyn Store) -> Result<bool, StoreError> {
         let put = store.put_new(&name(self.generation, self.term), sealed::seal(TAG, self)).await;
         match (read(store, self.generation, self.term).await?, put) {
@@ -71,12 +78,13 @@ impl Lease {
         }
     }
 
-    /// Writes a term again that its holder has renewed or released.
+    /// Overwrites this term's object, to publish a renewal or release by its holder.
     pub async fn write(&self, store: &dyn Store) -> Result<(), StoreError> {
         store.put(&name(self.generation, self.term), vec![sealed::seal(TAG, self)]).await
     }
 
-    /// Whether another controller has taken the lease. A server that ignores the condition of a PUT lets it take the same term.
+    /// Whether another controller has acquired the lease. Also checks the token of this term, because a store
+    /// that ignores PUT conditions lets a rival overwrite the same term.
     pub async fn is_lost(&self, store: &dyn Store) -> Result<bool, StoreError> {
         if read(store, self.generation, self.term + 1).await?.is_some() {
             return Ok(true);
@@ -86,7 +94,7 @@ impl Lease {
     }
 }
 
-/// A term whose object cannot be read.
+/// Marks a lease term whose object exists but cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable;
 
@@ -94,7 +102,7 @@ fn prefix(generation: u32) -> String {
     format!("leases/{generation:04}-")
 }
 
-/// The name of a term.
+/// Returns the object name of a lease term.
 pub fn name(generation: u32, term: u64) -> String {
     format!("{}{term:012}", prefix(generation))
 }
@@ -118,7 +126,8 @@ async fn read(
     Ok(get(store, &name(generation, term)).await?.map(decode))
 }
 
-/// The newest term of a generation. A caller that has seen one passes it, which saves the listing.
+/// Reads the newest lease term of a generation, if any. A caller that already knows a term passes it to avoid a
+/// listing.
 pub async fn newest(
     store: &dyn Store,
     generation: u32,
@@ -128,7 +137,7 @@ pub async fn newest(
         Some(term) => term,
         None => last_listed(store, generation).await?,
     };
-    // A listing may miss the newest terms.
+    // A listing may omit the newest terms.
     let mut found = None;
     for term in first.. {
         match read(store, generation, term).await? {
@@ -157,17 +166,19 @@ fn contest_name(generation: u32) -> String {
     format!("{}contested", prefix(generation))
 }
 
-/// Keeps the holder of this generation's lease from deleting anything, until a cluster claims the next generation.
+/// Marks a generation as contested, which stops its lease holder from deleting objects until a cluster acquires
+/// the next generation.
 pub async fn contest(store: &dyn Store, generation: u32) -> Result<(), StoreError> {
     store.put(&contest_name(generation), vec![Bytes::new()]).await
 }
 
-/// Whether a second cluster has run with this generation's claim.
+/// Whether the generation is marked as contested, which means that a second cluster has run under its ownership
+/// marker.
 pub async fn is_contested(store: &dyn Store, generation: u32) -> Result<bool, StoreError> {
     Ok(get(store, &contest_name(generation)).await?.is_some())
 }
 
-/// What somebody has seen of a lease that it does not hold.
+/// Tracks the renewals of a lease that another controller holds, to determine when the lease has expired.
 #[derive(Clone, Copy, Debug)]
 pub struct Watch {
     seen: Lease,
@@ -177,12 +188,13 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins with this reading.
+    /// Starts observing from a first reading of the lease.
     pub const fn new(lease: Lease, now: Instant) -> Self {
         Self { seen: lease, begun_at: now, changed_at: now, changes: 0 }
     }
 
-    /// Takes the next reading. An old renewal that arrives late is no news.
+    /// Records a new reading of the lease. A newer term restarts the observation, and an old renewal that
+    /// arrives late is ignored.
     pub fn see(&mut self, lease: Lease, now: Instant) {
         if lease.term > self.seen.term {
             *self = Self::new(lease, now);
@@ -191,19 +203,20 @@ impl Watch {
         }
     }
 
-    /// The term that it watches.
+    /// Returns the term under observation.
     pub const fn term(&self) -> u64 {
         self.seen.term
     }
 
-    /// Whether the next term may be taken.
+    /// Whether the observed lease was released or has expired, so that the next term may be acquired.
     pub fn has_expired(&self, now: Now) -> bool {
         let Self { seen, changed_at, changes, .. } = *self;
         let is_long_over = changes == 0 && seen.age(now.wall) >= seen.duration().saturating_add(CLOCK_SKEW);
         seen.is_released || is_long_over || now.mono.since(changed_at) >= seen.duration()
     }
 
-    /// Whether it is renewed for longer than a controller of the watcher's own cluster could after its office has ended.
+    /// Whether the lease has been renewed for longer than a deposed controller of the local cluster could renew
+    /// it, which implies that another cluster holds it.
     pub fn is_held_elsewhere(&self) -> bool {
         self.changes >= 3 && self.changed_at.since(self.begun_at) >= STRAGGLING_MAX
     }
@@ -260,7 +273,7 @@ mod tests {
             watch.see(Lease { renewals: renewals.into(), ..FIRST }, at(10 * renewals).mono);
         }
         assert!(watch.is_held_elsewhere() && !watch.has_expired(at(60)));
-        assert!(Watch::new(FIRST, at(91).mono).has_expired(at(91)), "no clock is so far off");
+        assert!(Watch::new(FIRST, at(91).mono).has_expired(at(91)), "the age exceeds any tolerated clock skew");
         assert!(Watch::new(Lease { is_released: true, ..FIRST }, at(0).mono).has_expired(at(0)));
     }
 }

@@ -1,19 +1,21 @@
-//! Records in an object store: old ones for small disks, and all of them as a backup.
+//! Tiered storage and backup: keeps records in an object store, either to offload old records from local disks
+//! or to back up all records.
 //!
-//! Like `highwater-core`, this crate opens no socket or file, reads no clock and draws no random number. A node and both
-//! simulators run the same code. [`highwater_core::tier`] has the pointer that the controller keeps for each partition.
+//! Like `highwater-core`, this crate opens no socket or file, reads no clock and generates no random numbers.
+//! Production nodes and both simulation drivers run the same code. [`highwater_core::tier`] defines the
+//! manifest pointer that the controller stores for each partition.
 //!
-//! | module | what it is |
+//! | module | purpose |
 //! | --- | --- |
-//! | [`store`], [`memory`] | the operations of a store, and a store in memory |
-//! | [`names`], [`sealed`] | where objects lie, and the checksum around what describes records |
-//! | [`piece`], [`list`] | a run of batches, and the list of a partition's pieces |
-//! | [`upload`] | what a replica uploads, downloads and deletes from its disk |
-//! | [`probe`] | trying a store before a cluster relies on it |
-//! | [`claim`], [`lease`] | whose the store is, and which running cluster writes there |
-//! | [`backup`], [`garbage`], [`control`] | backups of the metadata, deleting what no backup needs, and `highwater backup` |
-//! | [`cold`] | reads of records that only the store has |
-//! | [`restore`] | the plan by which a cluster or a deleted topic comes back |
+//! | [`store`], [`memory`] | the object store interface, and an in-memory implementation |
+//! | [`names`], [`sealed`] | object names, and the checksummed envelope for everything except record batches |
+//! | [`chunk`], [`manifest`] | chunks of record batches, and the manifest of a partition's chunks |
+//! | [`upload`] | decides what a replica uploads, downloads and deletes from its disk |
+//! | [`probe`] | checks a store before a cluster relies on it |
+//! | [`ownership`], [`lease`] | which cluster owns the store, and which running cluster may write to it |
+//! | [`backup`], [`garbage`], [`control`] | metadata backups, garbage collection, and the messages of `highwater backup` |
+//! | [`cold`] | reads of records that exist only in the store |
+//! | [`restore`] | plans the restore of a cluster or a deleted topic |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.

@@ -1,13 +1,14 @@
-//! The list of a partition's pieces: a tree of objects that never change.
+//! The manifest of a partition's chunks: a tree of immutable objects.
 //!
 //! ```text
-//!  pointer ──▶ list { piece, piece, page, page, piece, piece, border }
-//!                                    └──▶ page { piece, piece, ... }
+//!  pointer ──▶ manifest { chunk, chunk, page, page, chunk, chunk, producer snapshot }
+//!                                        └──▶ page { chunk, chunk, ... }
 //! ```
 //!
-//! New pieces join at the end of the root, and a full run of entries of one height moves into a page. Retention takes entries
-//! from the front, and brings a page's entries back into the root when it gets there. So the root grows with the logarithm of
-//! the number of pieces, and no page is written twice. The root's first entry is always a piece.
+//! New chunks are appended to the root, and a full run of entries of equal height moves into a manifest page.
+//! Retention removes entries from the front, and moves a page's entries back into the root when it reaches that
+//! page. The root therefore grows logarithmically with the number of chunks, and no page is written twice. The
+//! root's first entry is always a chunk.
 
 use crate::names::{ObjectKind, ObjectName};
 use crate::sealed::{self, FormatError, Tag};
@@ -21,47 +22,49 @@ use std::ops::Range;
 const LIST_TAG: Tag = *b"HWls";
 const PAGE_TAG: Tag = *b"HWpg";
 
-/// A piece, or a page with the sums of its pieces.
+/// An entry of a manifest. It references either a chunk, or a manifest page together with the totals of all
+/// chunks below that page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its object.
+    /// The id of the chunk or page object.
     pub id: ObjectId,
-    /// 0 for a piece. A page is higher than all its entries.
+    /// The entry's height in the manifest tree: 0 for a chunk. A page is higher than all of its entries.
     pub height: u8,
-    /// Its first offset, which is the end of the entry before it.
+    /// The first offset that the entry covers. It equals the end offset of the preceding entry.
     pub start: Offset,
-    /// The offset behind its last.
+    /// The end offset of the entry (exclusive).
     pub end: Offset,
-    /// The size of its batches.
+    /// The total size of the record batches that the entry covers, in bytes.
     pub bytes: u64,
-    /// The size of a piece's footer.
+    /// The size of the chunk's footer in bytes, or 0 for a page.
     pub footer_bytes: u64,
-    /// How many pieces it stands for.
+    /// The number of chunks that the entry covers: 1 unless the entry is a page.
     pub pieces: u64,
-    /// The largest timestamp of its records.
+    /// The largest record timestamp in the entry's range.
     pub max_timestamp: Timestamp,
-    /// The time from which retention counts: the same, or that of the upload for records without a timestamp.
+    /// The timestamp from which time-based retention is measured: `max_timestamp`, or the upload time for a
+    /// chunk whose records have no timestamp.
     pub ages_from: Timestamp,
 }
 
 impl Entry {
-    /// Whether it names a piece, and not a page.
+    /// Whether the entry references a chunk rather than a manifest page.
     pub const fn is_piece(&self) -> bool {
         self.height == 0
     }
 
-    /// The name of its object.
+    /// Returns the name of the chunk or page object that the entry references.
     pub const fn name(&self, partition: TopicPartition) -> ObjectName {
         let kind = if self.is_piece() { ObjectKind::Piece } else { ObjectKind::Page };
         ObjectName { partition, id: self.id, kind }
     }
 
-    /// Where a piece has its footer.
+    /// Returns the byte range of the footer within the chunk object.
     pub const fn footer_range(&self) -> Range<u64> {
         self.bytes..self.bytes.saturating_add(self.footer_bytes)
     }
 
-    /// The entry of a page with these entries, of which there is at least one.
+    /// Builds the entry for a page `id` that contains `entries`, which must not be empty.
     fn of_page(id: ObjectId, entries: &[Self]) -> Self {
         let first = Self { id, height: entries[0].height.saturating_add(1), footer_bytes: 0, ..entries[0] };
         entries[1..].iter().fold(first, |sum, entry| Self {
@@ -75,7 +78,7 @@ impl Entry {
     }
 }
 
-/// The first of these entries that ends behind `offset`.
+/// Returns the first entry whose end offset is greater than `offset`.
 pub fn entry_at(entries: &[Entry], offset: Offset) -> Option<&Entry> {
     entries.get(entries.partition_point(|entry| entry.end <= offset))
 }
@@ -88,15 +91,16 @@ fn check_order(entries: &[Entry]) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// Entries that have left the root.
+/// An object that holds a run of older entries which were moved out of a manifest's root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// In the order of their offsets.
+    /// The page's entries, in offset order.
     pub entries: Vec<Entry>,
 }
 
 impl Page {
-    /// Reads the page that an entry names. Its entries are lower than that one, so every walk through a list ends.
+    /// Decodes the page that `entry` references, and validates it against `entry`. All children must have a
+    /// lower height than `entry`, which guarantees that every traversal of a manifest terminates.
     pub fn decode(bytes: &[u8], entry: &Entry) -> Result<Self, FormatError> {
         let page: Self = sealed::open(PAGE_TAG, bytes)?;
         check_order(&page.entries)?;
@@ -108,27 +112,27 @@ impl Page {
     }
 }
 
-/// The root of a partition's list.
+/// The root object of a partition's manifest, which lists the partition's chunks directly or through pages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
-    /// In the order of their offsets, without gaps.
+    /// The root's entries, in offset order and without gaps.
     pub entries: Vec<Entry>,
-    /// The epochs and producers as of the last entry's end.
+    /// The producer state and leader epochs as of the end offset of the last entry.
     pub border: Border,
 }
 
 impl List {
-    /// A list without pieces, whose first will begin at `start`. Only a list with pieces is ever written.
+    /// Creates an empty manifest whose first chunk will start at `start`. An empty manifest is never uploaded.
     pub fn empty(start: Offset) -> Self {
         Self { entries: Vec::new(), border: Border::empty(start) }
     }
 
-    /// The bytes of its object.
+    /// Encodes the manifest as the contents of its object.
     pub fn encode(&self) -> Bytes {
         sealed::seal(LIST_TAG, self)
     }
 
-    /// Reads the list that a pointer names.
+    /// Decodes the manifest that `pointer` references, and validates it against the pointer's offsets.
     pub fn decode(bytes: &[u8], pointer: &Pointer) -> Result<Self, FormatError> {
         let list: Self = sealed::open(LIST_TAG, bytes)?;
         check_order(&list.entries)?;
@@ -140,13 +144,13 @@ impl List {
         Ok(list)
     }
 
-    /// The size of all batches.
+    /// Returns the total size of the record batches in all chunks, in bytes.
     pub fn bytes(&self) -> u64 {
         self.entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.bytes))
     }
 
-    /// Adds a piece, whose batches the border has seen. Returns the pages that this has filled, each with the bytes of its
-    /// object. They have to be in the store before the list.
+    /// Appends a chunk whose batches have already been applied to the producer snapshot. Returns the entry and
+    /// encoded object of each page that this fills. The caller must upload those pages before the manifest.
     #[must_use]
     pub fn push(
         &mut self,
@@ -154,9 +158,9 @@ impl List {
         page_entries: usize,
         mut new_id: impl FnMut() -> ObjectId,
     ) -> Vec<(Entry, Bytes)> {
-        assert!(page_entries >= 2, "a page makes the root shorter");
-        assert!(self.entries.last().is_none_or(|last| last.end == piece.start), "pieces follow each other");
-        assert_eq!(self.border.end, piece.end, "the border lies at the end of the list");
+        assert!(page_entries >= 2, "a page must hold at least two entries");
+        assert!(self.entries.last().is_none_or(|last| last.end == piece.start), "chunks must be contiguous");
+        assert_eq!(self.border.end, piece.end, "the producer snapshot must end with the chunk");
         self.entries.push(piece);
         let mut pages = Vec::new();
         loop {
@@ -172,18 +176,19 @@ impl List {
         }
     }
 
-    /// Puts the entries of a page in the place of the first entry, which names that page.
+    /// Replaces the first entry, which must reference `page`, with the entries of that page.
     pub fn unfold_first(&mut self, page: Page) {
-        assert!(!self.entries[0].is_piece(), "only a page has entries");
+        assert!(!self.entries[0].is_piece(), "the first entry must be a page");
         self.entries.splice(..1, page.entries);
     }
 
-    /// The pointer to this list, once it is the object `id`. The list has a piece that ends behind `start`.
+    /// Builds the pointer to this manifest when it is stored as object `id`. The manifest must contain a chunk
+    /// that ends after `start`.
     pub fn pointer(&self, id: ObjectId, kind: PointerKind, start: Offset, uploaded_at: Timestamp) -> Pointer {
         let (first, sum) = (self.entries[0], Entry::of_page(id, &self.entries));
         assert!(
             first.is_piece() && start < sum.end,
-            "a list begins with a piece, and has records that count"
+            "a manifest must start with a chunk and end after the start offset"
         );
         Pointer {
             version: id.version,

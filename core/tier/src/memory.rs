@@ -1,4 +1,4 @@
-//! A store in memory that never fails, for tests and for the simulators' copies of a bucket.
+//! An in-memory object store without injected failures, for tests and for the simulators' copies of a bucket.
 
 use crate::store::{LISTED_MAX, Listed, Pending, Store, StoreError, StoreErrorKind};
 use bytes::Bytes;
@@ -9,19 +9,20 @@ use std::ops::Range;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-/// Objects by name. Every request is complete at once, so [`finish`] can run whatever uses it.
+/// An object store backed by an in-memory map. Every request completes immediately, so [`run_ready`] can run
+/// code that uses it without an executor.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     objects: Mutex<SortedMap<String, Bytes>>,
 }
 
 impl MemoryStore {
-    /// A store with these objects.
+    /// Creates a store that contains `objects`.
     pub fn with(objects: impl IntoIterator<Item = (String, Bytes)>) -> Self {
         Self { objects: Mutex::new(objects.into_iter().collect()) }
     }
 
-    /// All objects, in the order of their names.
+    /// Returns all objects, sorted by name.
     pub fn objects(&self) -> Vec<(String, Bytes)> {
         self.objects.lock().iter().map(|(name, body)| (name.clone(), body.clone())).collect()
     }
@@ -65,20 +66,20 @@ impl Store for MemoryStore {
     }
 }
 
-/// The bytes of an object within a range, as far as it has them.
+/// Returns the bytes of `body` in `range`, clamped to the body's length. With `None`, returns the entire body.
 pub fn part_of(body: &Bytes, range: Option<Range<u64>>) -> Bytes {
     let Some(range) = range else { return body.clone() };
     let within = |position: u64| usize::try_from(position).unwrap_or(usize::MAX).min(body.len());
     body.slice(within(range.start.min(range.end))..within(range.end))
 }
 
-/// The result of work that waits for nothing but a [`MemoryStore`].
+/// Polls a future once and returns its output. Meant for futures that await only a [`MemoryStore`].
 ///
 /// # Panics
-/// If it waits for something else.
+/// If the future is not ready after the first poll.
 pub fn finish<T>(work: impl Future<Output = T>) -> T {
     match pin!(work).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
-        Poll::Pending => panic!("a store in memory keeps nobody waiting"),
+        Poll::Pending => panic!("the future awaited something other than an in-memory store"),
     }
 }

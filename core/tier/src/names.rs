@@ -1,4 +1,4 @@
-//! Where the objects of partitions lie below the store's prefix.
+//! The names of partition objects (chunks, manifest pages and manifests), relative to the store's prefix.
 //!
 //! ```text
 //!  topics/{topic id}/{partition}/{generation}-{version}-{leader epoch}-{metadata offset}-{random}.piece
@@ -6,23 +6,23 @@
 //!                                                                                                .list
 //! ```
 //!
-//! The topic id is in hex, because some file systems do not tell upper from lower case.
+//! The topic id is written in hex, because some file systems are case-insensitive.
 
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::tier::ObjectId;
 use std::fmt;
 
-/// Below it lie the objects of all partitions.
+/// The name prefix of all partition objects in the store.
 pub const TOPICS: &str = "topics/";
 
-/// What an object of a partition holds.
+/// The type of a partition's object, which determines the extension of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ObjectKind {
-    /// Batches, and a footer.
+    /// A chunk: record batches followed by a footer (`.piece`).
     Piece,
-    /// Entries of a list that have left its root.
+    /// A manifest page: older entries that were moved out of a manifest's root (`.page`).
     Page,
-    /// The root of a list.
+    /// The root object of a manifest (`.list`).
     List,
 }
 
@@ -38,23 +38,23 @@ impl ObjectKind {
     }
 }
 
-/// The name of an object of a partition.
+/// The parsed name of a partition's chunk, manifest page or manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
     pub partition: TopicPartition,
-    /// Which of its objects.
+    /// The id that distinguishes the object from the partition's other objects.
     pub id: ObjectId,
-    /// What it holds.
+    /// Whether the object is a chunk, a manifest page or a manifest.
     pub kind: ObjectKind,
 }
 
 impl ObjectName {
-    /// The name of a list's root.
+    /// Returns the name of the root object of the manifest `id`.
     pub const fn list(partition: TopicPartition, id: ObjectId) -> Self {
         Self { partition, id, kind: ObjectKind::List }
     }
 
-    /// Reads a name. `None` for any that we would not have written.
+    /// Parses an object name. Returns `None` unless `name` has exactly the form that `Display` produces.
     pub fn parse(name: &str) -> Option<Self> {
         let (topic_id, rest) = split_topic(name)?;
         let (index, file) = rest.split_once('/')?;
@@ -85,17 +85,18 @@ impl fmt::Display for ObjectName {
     }
 }
 
-/// Below it lie the objects of a topic.
+/// Returns the name prefix of all objects of a topic.
 pub fn topic_prefix(topic_id: TopicId) -> String {
     format!("{TOPICS}{:032x}/", u128::from_be_bytes(topic_id.0))
 }
 
-/// Below it lie the objects of a partition.
+/// Returns the name prefix of all objects of a partition.
 pub fn partition_prefix(partition: TopicPartition) -> String {
     format!("{}{}/", topic_prefix(partition.topic_id), partition.partition)
 }
 
-/// The topic below whose prefix a name lies, and the rest of the name.
+/// Splits an object name into the topic id and the remainder after the topic's prefix. Returns `None` if the
+/// name has no topic prefix.
 pub fn split_topic(name: &str) -> Option<(TopicId, &str)> {
     let (hex, rest) = name.strip_prefix(TOPICS)?.split_once('/')?;
     let topic_id = TopicId(u128::from_str_radix(hex, 16).ok()?.to_be_bytes());

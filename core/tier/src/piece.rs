@@ -1,12 +1,13 @@
-//! A piece: a run of whole batches, exactly as the log has them, and a footer behind them.
+//! Chunks: objects that hold consecutive record batches, byte for byte as in the log, followed by a footer.
 //!
 //! ```text
 //!  | block | block | block | footer |
-//!  0                       bytes    bytes + footer bytes        (both are in the list's entry)
+//!  0                       bytes    bytes + footer bytes        (both are in the manifest entry)
 //! ```
 //!
-//! A block is what one request reads. It ends with a batch, and has a checksum of its own, because that of a batch does not
-//! cover its offset and epoch. A piece can be read alone: all its transactions were decided when it was made.
+//! A block is the unit that one request reads. It ends at a batch boundary and has its own checksum, because a
+//! batch's checksum does not cover its offset and leader epoch. A chunk can be read without other chunks,
+//! because all of its transactions were committed or aborted before it was built.
 
 use crate::list::Entry;
 use crate::sealed::{self, FormatError, Tag};
@@ -21,61 +22,62 @@ use std::ops::Range;
 
 const FOOTER_TAG: Tag = *b"HWft";
 
-/// Whole batches of a piece that are read together.
+/// A checksummed run of complete batches within a chunk, which one request reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
-    /// Where it begins in the object.
+    /// The byte position of the block in the chunk object.
     pub position: u64,
-    /// Its size.
+    /// The size of the block in bytes.
     pub bytes: u32,
-    /// The base offset of its first batch. That may lie before the piece's start, if the log began inside of the batch.
+    /// The base offset of the block's first batch. It can precede the chunk's start offset if the log started
+    /// in the middle of that batch.
     pub first: Offset,
-    /// The offset behind its last batch.
+    /// The offset after the block's last batch.
     pub end: Offset,
-    /// The largest timestamp of its batches.
+    /// The largest timestamp of the block's batches.
     pub max_timestamp: Timestamp,
-    /// The CRC-32C of its bytes.
+    /// The CRC-32C of the block's bytes.
     pub crc: u32,
 }
 
 impl Block {
-    /// Where it lies in the object.
+    /// Returns the block's byte range in the chunk object.
     pub const fn range(&self) -> Range<u64> {
         self.position..self.position + self.bytes as u64
     }
 
-    /// Checks that these bytes are the block.
+    /// Verifies that `bytes` match the block's length and checksum.
     pub fn check(&self, bytes: &[u8]) -> Result<(), FormatError> {
         let is_intact = bytes.len() == self.bytes as usize && crc32c(bytes) == self.crc;
         if is_intact { Ok(()) } else { Err(FormatError::Checksum) }
     }
 }
 
-/// An aborted transaction with records in a piece. Its marker may lie in a later one.
+/// An aborted transaction that has records in a chunk. Its abort marker may be in a later chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortedRange {
     pub producer_id: ProducerId,
-    /// The offset of its first record, or of the first that the uploading replica had.
+    /// The offset of the transaction's first record, or of the first one that the uploading replica had.
     pub first_offset: Offset,
-    /// The offset of its marker.
+    /// The offset of the transaction's abort marker.
     pub last_offset: Offset,
 }
 
-/// What a reader has to know of a piece.
+/// The index at the end of a chunk object: the chunk's offset range, blocks and aborted transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Footer {
-    /// The first offset that the piece stands for.
+    /// The first offset that the chunk covers.
     pub start: Offset,
-    /// The offset behind the last.
+    /// The end offset of the chunk (exclusive).
     pub end: Offset,
-    /// Its blocks, in order. There are none if the records were [lost](Footer::is_lost).
+    /// The chunk's blocks, in order. Empty if the chunk's records were [lost](ChunkFooter::is_lost).
     pub blocks: Vec<Block>,
-    /// The aborted transactions that touch it, in the order of their markers.
+    /// The aborted transactions that overlap the chunk, ordered by the offset of their abort markers.
     pub aborted: Vec<AbortedRange>,
 }
 
 impl Footer {
-    /// Reads the footer of the piece that a list's entry names.
+    /// Decodes the footer of the chunk that the manifest entry references, and validates it against that entry.
     pub fn decode(bytes: &[u8], entry: &Entry) -> Result<Self, FormatError> {
         let footer: Self = sealed::open(FOOTER_TAG, bytes)?;
         let mut position = 0;
@@ -94,18 +96,19 @@ impl Footer {
         Ok(footer)
     }
 
-    /// Whether the piece stands for records that were damaged on the only replica before they were uploaded.
+    /// Whether the chunk is a placeholder for records that were corrupted on the only replica before they were
+    /// uploaded.
     pub const fn is_lost(&self) -> bool {
         self.blocks.is_empty()
     }
 
-    /// The number of the first block that has a record at or behind `offset`.
+    /// Returns the index of the first block that ends after `offset`, or `None` if there is no such block.
     pub fn block_at(&self, offset: Offset) -> Option<usize> {
         let number = self.blocks.partition_point(|block| block.end <= offset);
         (number < self.blocks.len()).then_some(number)
     }
 
-    /// The aborted transactions that may have records at or behind `from`, and before `until`.
+    /// Returns the aborted transactions that may have records in the offset range `from..until`.
     pub fn aborted_within(&self, from: Offset, until: Offset) -> Vec<Aborted> {
         let later = &self.aborted[self.aborted.partition_point(|range| range.last_offset < from)..];
         let touching = later.iter().filter(|range| range.first_offset < until);
@@ -113,25 +116,27 @@ impl Footer {
             producer_id,
             first_offset,
             last_offset,
-            // Only a search in a replica's index needs it.
+            // Only lookups in a replica's transaction index use this field.
             stable_offset: first_offset,
         });
         aborted.collect()
     }
 }
 
-/// A piece that is ready to be uploaded.
+/// An in-memory chunk of record batches that is ready for upload.
 #[derive(Clone, Debug)]
 pub struct Piece {
     pub batches: Bytes,
-    /// What describes them.
+    /// The footer that indexes the chunk's batches.
     pub footer: Footer,
 }
 
 impl Piece {
-    /// A piece from `start` on, of the whole batches that `read` begins with. `None` if there is no such batch.
+    /// Builds a chunk that starts at offset `start` from the complete batches at the start of `data`. Returns
+    /// `None` if there is no complete batch.
     ///
-    /// `observe` sees each batch once. The caller adds the aborted transactions with [`Piece::set_aborted`].
+    /// Calls `observe` once for each batch. The caller adds the aborted transactions with
+    /// [`Chunk::set_aborted`].
     pub fn of(
         start: Offset,
         read: &Bytes,
@@ -174,12 +179,12 @@ impl Piece {
         })
     }
 
-    /// A piece that stands for lost records.
+    /// Creates an empty placeholder chunk for the lost records in `start..end`.
     pub const fn lost(start: Offset, end: Offset) -> Self {
         Self { batches: Bytes::new(), footer: Footer { start, end, blocks: Vec::new(), aborted: Vec::new() } }
     }
 
-    /// Notes the aborted transactions that touch it.
+    /// Stores the aborted transactions that overlap the chunk in its footer.
     pub fn set_aborted(&mut self, aborted: &[Aborted]) {
         let range = |&Aborted { producer_id, first_offset, last_offset, .. }| AbortedRange {
             producer_id,
@@ -189,7 +194,8 @@ impl Piece {
         self.footer.aborted = aborted.iter().map(range).collect();
     }
 
-    /// Its entry for the list, and the parts of its object. Records without a timestamp age from `now` on.
+    /// Encodes the chunk, and returns its manifest entry and the parts of its object. If the records have no
+    /// timestamp, retention is measured from `now`.
     pub fn seal(self, id: ObjectId, now: Timestamp) -> (Entry, Vec<Bytes>) {
         let footer = sealed::seal(FOOTER_TAG, &self.footer);
         let timestamps = self.footer.blocks.iter().map(|block| block.max_timestamp);

@@ -1,4 +1,5 @@
-//! Tries a store before a cluster relies on it: at a node's start, and when the settings change.
+//! Checks that an object store is usable before a cluster relies on it: when a node starts, and when the store
+//! settings change.
 
 use crate::claim::{self, CLAIMS, ClaimError, Owner, Standing};
 use crate::names::ObjectName;
@@ -8,28 +9,30 @@ use highwater_core::metadata::MetadataImage;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// How long a caller waits for a check. A forwarded request is sent again after twice this time.
+/// The timeout that callers apply to a store check. A forwarded request is resent after twice this duration.
 pub const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The empty object that shows the right to write. All nodes use this name, so a crash leaves one at most.
+/// The name of the empty object that tests write permission. All nodes use the same name, so crashes leave at
+/// most one such object behind.
 pub const PROBE: &str = "probe";
 
-/// Of so many partitions a store must show the list. A copy that is behind lacks the newest ones.
+/// The number of most recently uploaded manifests that must exist in a new store. An outdated copy of the store
+/// lacks the newest ones.
 const LISTS_CHECKED: usize = 32;
 
-/// Why a cluster cannot change to a store.
+/// The reason why a cluster cannot switch to another object store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// A request has failed, or the claim cannot be read.
+    /// A store request failed, or the ownership marker cannot be read.
     #[error("{0}")]
     Claim(ClaimError),
-    /// The store belongs to the cluster with this id.
+    /// The store belongs to another cluster, which has this id.
     #[error(
         "it belongs to another cluster, {0}. Choose another prefix; only a cluster without topics \
          can take a store over, with `highwater restore`"
     )]
     Foreign(String),
-    /// The store lacks this object, which the cluster needs.
+    /// The store lacks the object with this name, which the cluster needs.
     #[error(
         "it lacks objects that this cluster has uploaded, such as {0}. Copy all objects of the present \
          store there first"
@@ -43,25 +46,27 @@ impl From<StoreError> for Unfit {
     }
 }
 
-/// Whether the store lets us list, read, delete, and write with the condition that claims and leases need.
+/// Checks that the store permits listing, reading, deleting, and the conditional PUT that ownership markers and
+/// leases need.
 pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
-    // First, because some servers create a missing bucket at a PUT.
+    // List first, because some servers create a missing bucket on a PUT.
     store.list(CLAIMS, None).await?;
     match store.put_new(PROBE, Bytes::new()).await {
-        // Another node has written it.
+        // Another node has written the probe object.
         Err(error) if error.kind == StoreErrorKind::Exists => store.put(PROBE, Vec::new()).await?,
         put => put?,
     }
     let read = store.get(PROBE, None).await;
     store.delete(PROBE).await?;
     match read {
-        // Another node has deleted it.
+        // Another node has deleted the probe object.
         Err(error) if error.kind == StoreErrorKind::NotFound => Ok(()),
         read => read.map(drop),
     }
 }
 
-/// Whether the cluster with these metadata can go on with this store.
+/// Checks that the cluster with this metadata image can switch to `store`, by verifying the store's owner,
+/// newest manifests and permissions.
 pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<(), Unfit> {
     let newest = claim::newest(store, None).await.map_err(Unfit::Claim)?;
     let standing = match Owner::of(image) {
@@ -80,7 +85,7 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
         }
         _ => {}
     }
-    // All requests are made before the first is awaited, so that a real store serves them side by side.
+    // Issue all requests before awaiting the first, so that a real store serves them concurrently.
     let reads: Vec<_> = lists.iter().map(|name| store.get(name, Some(0..1))).collect();
     for (name, read) in lists.into_iter().zip(reads) {
         match read.await {
@@ -91,7 +96,7 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
     Ok(check_access(store).await?)
 }
 
-/// The names of the lists that were uploaded last, of those that a store must have.
+/// Returns the object names of the most recently uploaded manifests among those that a new store must contain.
 fn newest_lists(image: &MetadataImage) -> Vec<String> {
     let mut lists: Vec<_> = image
         .pointers()

@@ -1,4 +1,4 @@
-//! The frame around everything in the store that is not a record batch.
+//! The checksummed envelope that wraps everything in the store except record batches.
 //!
 //! ```text
 //!  tag: 4 bytes | version: 1 byte | the value in postcard | CRC-32C of all before it: 4 bytes
@@ -9,27 +9,28 @@ use highwater_core::batch::crc32c;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The version that this release writes, and the newest that it reads.
+/// The envelope version that this release writes, which is also the newest that it can read.
 const VERSION: u8 = 1;
 
-/// Says what a frame holds, so that one kind is never read as another.
+/// Identifies the type of an envelope's contents, so that one type is never decoded as another.
 pub type Tag = [u8; 4];
 
-/// Why bytes from the store cannot be used.
+/// The reason why bytes read from the object store cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// They are not what was written.
+    /// The checksum does not match: the bytes are corrupt or truncated.
     #[error("it is damaged or cut off: its checksum does not hold")]
     Checksum,
-    /// A newer release wrote them, in this version.
+    /// A newer release wrote the object in this format version, which this release cannot read.
     #[error("a newer release wrote it in format {0}, and this one reads up to {VERSION}")]
     Newer(u8),
-    /// Their checksum holds, but they are not what was expected.
+    /// The checksum matches, but the contents are invalid or not the expected object. The text gives the
+    /// details.
     #[error("it is malformed: {0}")]
     Malformed(&'static str),
 }
 
-/// The bytes of a value.
+/// Serializes `value` into an envelope with `tag`, the format version and a checksum.
 pub fn seal<T: Serialize>(tag: Tag, value: &T) -> Bytes {
     let mut head = tag.to_vec();
     head.push(VERSION);
@@ -38,7 +39,7 @@ pub fn seal<T: Serialize>(tag: Tag, value: &T) -> Bytes {
     bytes.into()
 }
 
-/// The value that [`seal`] has written with the same tag.
+/// Verifies the checksum, tag and version of an envelope that [`seal`] wrote, and deserializes its value.
 pub fn open<T: DeserializeOwned>(tag: Tag, bytes: &[u8]) -> Result<T, FormatError> {
     let (covered, crc) = bytes.split_last_chunk::<4>().ok_or(FormatError::Checksum)?;
     if covered.is_empty() || crc32c(covered) != u32::from_be_bytes(*crc) {

@@ -1,6 +1,7 @@
-//! What Highwater asks of an object store.
+//! The interface that Highwater requires of an object store.
 //!
-//! A request that fails may have taken effect, or may take effect later. A listing may lag. No caller relies on more.
+//! A failed request may have taken effect, or may take effect later. Listings may be stale. Callers rely on no
+//! stronger guarantees.
 
 use bytes::Bytes;
 use std::fmt;
@@ -8,72 +9,76 @@ use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
 
-/// The most names that one listing returns.
+/// The maximum number of objects that one [`Store::list`] call returns.
 pub const LISTED_MAX: usize = 1000;
 
-/// The outcome of a request. It works with any executor, and dropping it gives the request up.
+/// The future of an object store request. It runs on any executor, and dropping it abandons the request.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send>>;
 
-/// An object store, or a directory. Names are relative to the prefix of its URL.
+/// An object store, or a directory that is used as one. Object names are relative to the prefix in the store's
+/// URL.
 pub trait Store: fmt::Debug + Send + Sync {
-    /// Writes an object that consists of these parts. It is durable when this succeeds, and nobody ever sees a part of it.
+    /// Writes an object whose contents are the concatenation of `parts`. The write is atomic, and the object is
+    /// durable once the request succeeds.
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()>;
 
-    /// As [`Store::put`], but fails with [`StoreErrorKind::Exists`] if the name is taken.
+    /// Like [`Store::put`], but fails with [`StoreErrorKind::Exists`] if an object with this name exists.
     fn put_new(&self, name: &str, body: Bytes) -> Pending<()>;
 
-    /// Reads an object, or a range of it that is not empty. An object that ends within the range gives fewer bytes.
+    /// Reads an object, or a non-empty byte range of it. Returns fewer bytes if the object ends within the
+    /// range.
     fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes>;
 
-    /// Deletes an object. It is no error if there is none.
+    /// Deletes an object. Deleting an object that does not exist succeeds.
     fn delete(&self, name: &str) -> Pending<()>;
 
-    /// The first objects below `prefix`, which ends with a slash, whose names sort behind `after`. They come in the order of
-    /// their names, [`LISTED_MAX`] at most. An empty answer is the end.
+    /// Lists up to [`LIST_PAGE_SIZE`] objects under `prefix` whose names sort after `after`, in name order.
+    /// `prefix` must end with a slash. An empty result marks the end of the listing.
     fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>>;
 }
 
-/// An object in a listing.
+/// One object in the result of [`Store::list`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its whole name, with the prefix that was asked for.
+    /// The object's full name, including the requested prefix.
     pub name: String,
-    /// Its size.
+    /// The object's size in bytes.
     pub bytes: u64,
 }
 
-/// How a request has failed.
+/// The category of a failed object store request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreErrorKind {
-    /// The store works, and has no such object.
+    /// The store is working, but the object does not exist.
     NotFound,
-    /// The name of a new object is taken.
+    /// A conditional PUT failed because the object already exists.
     Exists,
-    /// The store refuses until somebody changes something: a key, the bucket, the region, the clock.
+    /// The store rejects requests until an operator fixes something, such as the credentials, bucket, region or
+    /// clock.
     Refused,
-    /// The object lies in an archive class, from which somebody has to bring it back.
+    /// The object is in an archive storage class, and an operator must restore it before it can be read.
     Archived,
-    /// The store is away, slow or busy.
+    /// The store is unreachable, slow or overloaded.
     Unavailable,
 }
 
-/// Why a request has failed.
+/// The error of a failed object store request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct StoreError {
-    /// What kind of failure it is.
+    /// The category of the failure.
     pub kind: StoreErrorKind,
-    /// The cause, for an operator. It never has a secret.
+    /// A description of the cause for operators. It never contains a secret.
     pub message: String,
 }
 
 impl StoreError {
-    /// An error of this kind.
+    /// Creates an error with the given kind and message.
     pub fn new(kind: StoreErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 
-    /// The store has no such object.
+    /// Creates a [`StoreErrorKind::NotFound`] error for the object `name`.
     pub fn not_found(name: &str) -> Self {
         Self::new(StoreErrorKind::NotFound, format!("the store has no object {name}"))
     }

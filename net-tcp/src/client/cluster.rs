@@ -1,4 +1,5 @@
-//! A cluster, its brokers and its topics, with the errors of release 7e67183.
+//! Compatibility wrappers for the cluster, broker address and topic types, which return the error type of
+//! release 7e67183.
 
 use super::{ClientError, ClientOptions, ClusterOptions, Connection, Dial, Partition};
 use highwater_client::messages::MetadataResponse;
@@ -9,17 +10,17 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where a broker is. Shown as it is written: `host:port`.
+/// The network address of a broker. Displayed as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokerAddress {
-    /// Name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// TCP port.
+    /// The TCP port.
     pub port: u16,
 }
 
 impl BrokerAddress {
-    /// Reads `host:port`, `[v6]:port` included.
+    /// Parses `host:port`. An IPv6 host is written in brackets: `[v6]:port`.
     pub fn parse(address: &str) -> Result<Self, ClientError> {
         Ok(Self::of(current::BrokerAddress::parse(address)?))
     }
@@ -39,21 +40,21 @@ impl fmt::Display for BrokerAddress {
     }
 }
 
-/// A topic as the metadata last told.
+/// A topic as described by the latest metadata response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zero from a broker that has none.
+    /// The topic id, or zero if the broker does not support topic ids.
     pub id: Uuid,
-    /// Its partitions by index.
+    /// The topic's partitions, by index.
     pub partitions: BTreeMap<PartitionIndex, Partition>,
 }
 
 impl Topic {
     /// See [`highwater_client::Topic::leader`].
     pub fn leader(&self, partition: PartitionIndex) -> Result<(BrokerId, LeaderEpoch), ClientError> {
-        // Only the one partition is copied, so that the cost does not grow with the topic.
+        // Copy only the requested partition, so that the cost does not grow with the partition count.
         let partitions = self.partitions.range(partition..=partition).map(|(index, state)| (*index, *state));
         let topic = current::Topic { name: self.name.clone(), id: self.id, partitions: partitions.collect() };
         Ok(topic.leader(partition)?)

@@ -1,13 +1,13 @@
-//! One connection to one broker, with the errors of release 7e67183.
+//! Compatibility wrapper for a connection to one broker, which returns the error type of release 7e67183.
 
 use super::{ClientError, ClientOptions, Dial};
 use highwater_client::{self as current, Request, Stream};
 
-/// A handle to one connection.
+/// A cloneable handle to a connection to one broker.
 #[derive(Clone, Debug)]
 pub struct Connection(pub(super) current::Connection);
 
-/// A request that is sent and not yet answered.
+/// A request in flight: it has been sent, and its response has not been read yet.
 #[derive(Debug)]
 #[must_use = "the answer may be an error"]
 pub struct Pending<R>(current::Pending<R>);

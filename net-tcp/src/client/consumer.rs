@@ -1,4 +1,4 @@
-//! The consumers, with the options and errors of release 7e67183.
+//! Compatibility wrappers for the consumers, with the option and error types of release 7e67183.
 
 use super::{
     AcknowledgeType, ClientError, Cluster, ConsumedRecord, Dial, LostAcknowledgement, MembershipOptions,
@@ -7,21 +7,23 @@ use super::{
 use highwater_client::{self as current, Lane, Offset};
 use std::time::Duration;
 
-/// How a consumer reads.
+/// The fetch, offset reset and auto-commit settings of a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
-    /// Longest wait of a broker that has nothing yet (`fetch.max.wait.ms`).
+    /// The maximum time for which a broker delays a fetch response while it waits for data
+    /// (`fetch.max.wait.ms`).
     pub fetch_wait_max: Duration,
-    /// What is worth an answer before that (`fetch.min.bytes`).
+    /// The number of bytes at which a broker responds to a fetch without waiting longer (`fetch.min.bytes`).
     pub fetch_bytes_min: i32,
-    /// Most bytes of one answer (`fetch.max.bytes`).
+    /// The maximum size of a fetch response, in bytes (`fetch.max.bytes`).
     pub fetch_bytes_max: i32,
-    /// Most bytes of one partition (`max.partition.fetch.bytes`).
+    /// The maximum number of bytes per partition in a fetch response (`max.partition.fetch.bytes`).
     pub partition_bytes_max: i32,
-    /// Where to begin in a partition without a committed offset, or with one that is gone (`auto.offset.reset`).
+    /// Where the consumer starts in a partition whose committed offset is missing or out of range
+    /// (`auto.offset.reset`).
     pub reset: Reset,
-    /// How often a group's consumer commits by itself (`auto.commit.interval.ms`); `None` leaves it to
-    /// [`Consumer::commit`].
+    /// The interval at which a group member commits its offsets automatically (`auto.commit.interval.ms`). With
+    /// `None`, the application must call [`Consumer::commit`].
     pub auto_commit: Option<Duration>,
 }
 
@@ -48,13 +50,13 @@ impl ConsumerOptions {
             partition_bytes_max: self.partition_bytes_max,
             reset: self.reset,
             auto_commit: self.auto_commit,
-            // These programs could not ask what was skipped, so lost records must be an error.
+            // The old API cannot report skipped records, so lost records must cause an error.
             skips_lost: false,
         }
     }
 }
 
-/// Reads records from partitions, alone or as a member of a group.
+/// A consumer that reads records from manually assigned partitions or as a member of a consumer group.
 #[derive(Debug)]
 pub struct Consumer<D: Dial>(current::Consumer<D>);
 
@@ -104,7 +106,7 @@ impl<D: Dial> Consumer<D> {
     }
 }
 
-/// A member of a share group.
+/// A consumer that reads and acknowledges records as a member of a share group.
 #[derive(Debug)]
 pub struct ShareConsumer(current::ShareConsumer);
 

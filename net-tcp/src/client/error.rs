@@ -1,56 +1,57 @@
-//! The errors of release 7e67183, and what today's errors are in their terms.
+//! The error types of release 7e67183, and conversions from and to the current client's errors.
 
 use super::BrokerAddress;
 use highwater_client::{self as current, ApiKey, DecodeError, EncodeError, ErrorCode, FailureCause};
 use std::{fmt, io};
 
-/// Why a call failed, and by [`ClientError::is_retriable`] whether another attempt may help.
+/// The error of a failed client call. [`ClientError::is_retriable`] reports whether a retry may succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientError {
-    /// The broker cannot be reached, or the connection broke.
+    /// The broker is unreachable, or the connection failed.
     Io(io::ErrorKind),
-    /// No answer within the request time-out. Whether the request took effect is unknown.
+    /// No response arrived within the request timeout. The request may or may not have taken effect.
     TimedOut,
     /// The connection is closed.
     Closed,
-    /// The broker does not offer the API in a version that the client speaks.
+    /// The broker supports no version of this API that the client also supports.
     UnsupportedApi(ApiKey),
-    /// An answer that does not parse.
+    /// The broker's response could not be decoded.
     Decode(DecodeError),
-    /// A request that no frame can hold.
+    /// The request could not be encoded into a frame.
     Encode(EncodeError),
-    /// An answer to something that was not asked.
+    /// The correlation id of a response does not match the pending request.
     Correlation,
-    /// A frame longer than any answer may be.
+    /// A response frame announced this length, which is outside the allowed range.
     FrameLength(i32),
-    /// The broker refused, with its code and message. Records that its disk has damaged are `CORRUPT_MESSAGE`, and a failed
-    /// login or TLS handshake is `SASL_AUTHENTICATION_FAILED`.
+    /// The broker returned this error code and message. Records that are damaged on the broker's disk are
+    /// reported as `CORRUPT_MESSAGE`, and a failed authentication or TLS handshake as
+    /// `SASL_AUTHENTICATION_FAILED`.
     Kafka(ErrorCode, Option<String>),
-    /// An address that is not `host:port`.
+    /// The given address is not of the form `host:port`.
     Address(String),
-    /// A broker answers, but tells clients to connect to addresses that they cannot reach.
+    /// A broker is reachable, but advertises addresses that the client cannot reach.
     WrongAddress {
-        /// One that it told (`advertised.listeners`).
+        /// An advertised address that is unreachable (`advertised.listeners`).
         told: BrokerAddress,
-        /// Where it answered.
+        /// The address at which the client reached the advertising broker.
         by: BrokerAddress,
-        /// What came of connecting to the first.
+        /// The error from connecting to the advertised address.
         why: Box<ClientError>,
     },
 }
 
 impl ClientError {
-    /// A broker's refusal without a message.
+    /// Creates an error from a Kafka error code, without a message.
     pub fn kafka(code: ErrorCode) -> Self {
         Self::Kafka(code, None)
     }
 
-    /// Whether the same call may succeed later, perhaps on another broker.
+    /// Whether a retry of the call may succeed, possibly on another broker.
     pub fn is_retriable(&self) -> bool {
         self.clone().into_current().is_retriable()
     }
 
-    /// Whether the request may have taken effect although no answer came.
+    /// Whether the request may have taken effect although no response arrived.
     pub const fn is_indeterminate(&self) -> bool {
         matches!(self, Self::Io(_) | Self::TimedOut | Self::Closed | Self::Correlation | Self::FrameLength(_))
     }
@@ -96,9 +97,9 @@ impl From<current::ClientError> for ClientError {
                 by: BrokerAddress::of(by),
                 why: Box::new(Self::from(*why)),
             },
-            // This is the code with which the broker said so.
+            // The broker reported the lost records with this error code.
             Current::Lost(lost) => Self::Kafka(ErrorCode::CorruptMessage, Some(lost.to_string())),
-            // Not `Io`, which is retriable and has no room for the reason.
+            // `Io` is unsuitable: it is retriable and cannot carry the reason.
             Current::Security(why) => Self::Kafka(ErrorCode::SaslAuthenticationFailed, Some(why)),
         }
     }
@@ -130,21 +131,23 @@ impl From<EncodeError> for ClientError {
     }
 }
 
-/// Why a record was given up, and whether it may be in the log nevertheless.
+/// The reason why the producer gave up on a record, and whether the record may be in the log anyway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveryError {
-    /// Why.
+    /// The cause of the delivery failure.
     pub cause: FailureCause,
-    /// Some attempt was never answered: the record may have been appended. If false, it was not.
+    /// True if a produce attempt received no response, so the record may have been appended. If false, the
+    /// record was not appended.
     pub may_be_appended: bool,
 }
 
-/// Why a record was not sent or not delivered.
+/// The reason why a record could not be sent or delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// It was not taken: no such topic or partition, or the cluster cannot be reached.
+    /// The producer did not accept the record: the topic or partition does not exist, or the cluster is
+    /// unreachable.
     Client(ClientError),
-    /// It was taken and given up.
+    /// The producer accepted the record, but failed to deliver it.
     Delivery(DeliveryError),
 }
 

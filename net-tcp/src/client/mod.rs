@@ -1,7 +1,9 @@
-//! The client as release 7e67183 offered it. This module is frozen: it gets no new item, field or variant.
+//! The client API of release 7e67183, kept for compatibility. This module is frozen: do not add items, fields
+//! or variants.
 //!
-//! New programs use the crate `highwater-client`, which does the work here, too. Its errors and options have grown since, so
-//! each type that mentions one has a thin twin here, with the old shape.
+//! New programs should use the crate `highwater-client`, to which this module delegates. That crate's errors
+//! and options have grown since that release, so every type that exposes them has a thin wrapper here with the
+//! old definition.
 
 mod cluster;
 mod connection;
@@ -16,14 +18,14 @@ pub use consumer::{Consumer, ConsumerOptions, ShareConsumer};
 pub use error::{ClientError, DeliveryError, SendError};
 pub use producer::{InFlight, Producer};
 
-// These have the shapes that they had.
+// These types are unchanged since release 7e67183.
 pub use highwater_client::{
     AcknowledgeType, Acks, ClientOptions, ClusterOptions, ConsumedRecord, Dial, LostAcknowledgement,
     MembershipOptions, Partition, ProducerOptions, RecordMetadata, Reset, ShareOptions, SharedRecord,
     TcpDial,
 };
 
-// In release 547a25a this module was another name of `highwater-client`, so these paths resolved, too.
+// In release 547a25a this module was an alias of `highwater-client`, so these paths must still resolve.
 #[doc(hidden)]
 pub use highwater_client::{
     Awaited, FailureReason, FilePart, GroupOffsets, Login, LostRecords, Stream, TokenSource, Transaction,

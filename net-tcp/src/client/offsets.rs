@@ -1,4 +1,4 @@
-//! Offsets by time, with the errors of release 7e67183.
+//! Compatibility wrappers for looking up offsets by timestamp, which return the error type of release 7e67183.
 
 use super::{ClientError, Cluster, Dial};
 use highwater_client::offsets as current;
@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 pub use current::{EARLIEST, FoundOffset, LATEST};
 
-/// The offsets of several partitions.
+/// The result of an offset lookup for several partitions.
 #[derive(Debug, Default)]
 pub struct FoundOffsets {
-    /// Those that were found.
+    /// The offsets of the partitions for which the lookup succeeded.
     pub offsets: BTreeMap<Lane, FoundOffset>,
-    /// Why others are missing, if any are.
+    /// The error that explains why other partitions are missing from `offsets`, or `None` if no lookup failed.
     pub failed: Option<ClientError>,
 }
 

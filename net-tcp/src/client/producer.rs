@@ -1,4 +1,4 @@
-//! The producer, with the errors of release 7e67183.
+//! Compatibility wrapper for the producer, which returns the error types of release 7e67183.
 
 use super::{ClientError, Cluster, Dial, ProducerOptions, RecordMetadata, SendError};
 use highwater_client::{self as current, NewRecord, PartitionIndex};
@@ -35,7 +35,7 @@ impl<D: Dial> Producer<D> {
     }
 }
 
-/// A record on its way. Waiting for it is optional.
+/// A handle to a record that the producer has accepted for delivery. Awaiting the delivery is optional.
 #[derive(Debug)]
 pub struct InFlight(current::InFlight);
 

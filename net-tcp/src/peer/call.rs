@@ -1,4 +1,4 @@
-//! Connecting to an address and saying hello: what dialing a peer and asking who is there have in common.
+//! Opens a connection and performs the hello handshake. Both the dialer and bootstrap discovery use this step.
 
 use super::Shared;
 use super::handshake::{self, HandshakeError};
@@ -9,14 +9,14 @@ use std::fmt;
 use std::io;
 use tokio::time::timeout;
 
-/// Why nobody answered.
+/// The reason why an outgoing connection produced no hello reply.
 #[derive(Debug)]
 pub(super) enum CallError {
-    /// Nothing could be connected to.
+    /// The connection could not be established.
     Connect(io::Error),
-    /// It takes too long.
+    /// The named phase (connecting, or waiting for the hello reply) timed out.
     TimedOut(&'static str),
-    /// Whoever is there does not speak as a node.
+    /// The handshake failed: the stream broke, or the remote end does not use the peer protocol.
     Handshake(HandshakeError),
 }
 
@@ -30,16 +30,18 @@ impl fmt::Display for CallError {
     }
 }
 
-/// A new connection, and what was answered to the hello on it.
+/// A newly opened connection, together with the remote node's reply to the hello.
 pub(super) struct Called<S> {
     pub(super) stream: S,
     pub(super) answer: HelloAnswer,
-    /// Where others are, if that was told.
+    /// The addresses of other nodes that the remote node included in its reply. Empty except for discovery
+    /// hellos.
     pub(super) others: Vec<(BrokerId, PeerAddress)>,
 }
 
 impl<D: Dial> Shared<D> {
-    /// Connects to an address and says hello.
+    /// Connects to `address`, sends `hello` and reads the reply. Connecting and the handshake each have a
+    /// timeout.
     pub(super) async fn call(&self, at: &PeerAddress, hello: &Hello) -> Result<Called<D::Stream>, CallError> {
         let stream = timeout(self.options.connect_max, self.dial.dial(&at.host, at.port)).await;
         let mut stream =

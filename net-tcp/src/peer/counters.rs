@@ -1,4 +1,5 @@
-//! What a transport has seen, for metrics. Owned by who starts it, never process-wide.
+//! Connection and traffic counters of the peer transport, for metrics. The code that starts a transport owns
+//! its counters; they are never global.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -8,12 +9,13 @@ macro_rules! counters {
         #[derive(Debug, Default)]
         pub struct PeerCounters { $(pub(super) $name: AtomicU64,)* }
 
-        /// The counters at one moment.
+        /// The values of a transport's [`PeerCounters`] at one moment.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct PeerCountersSnapshot { $($(#[$doc])* pub $name: u64,)* }
 
         impl PeerCounters {
-            /// The totals so far. Not one atomic picture: each counter is exact by itself.
+            /// Returns the current totals. Each value is exact, but the counters are not read atomically as a
+            /// group.
             pub fn snapshot(&self) -> PeerCountersSnapshot {
                 PeerCountersSnapshot { $($name: self.$name.load(Relaxed),)* }
             }
@@ -22,36 +24,36 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Connections made that got past the hello.
+    /// The number of outgoing connections that completed the handshake.
     links_dialed,
-    /// Connections accepted that got past the hello.
+    /// The number of accepted connections that completed the handshake.
     links_accepted,
-    /// Those of both that have ended.
+    /// The number of established connections, outgoing or accepted, that have ended.
     links_ended,
-    /// Attempts to connect that came to nothing.
+    /// The number of failed attempts to connect to a peer.
     dials_failed,
-    /// Hellos refused, by this side or the other.
+    /// The number of handshakes that this node or the peer rejected.
     hellos_refused,
-    /// Connections closed because of bytes that are no frame.
+    /// The number of connections closed because the peer sent a malformed frame.
     frames_corrupt,
-    /// Frames that were not taken for sending.
+    /// The number of frames for which a send call returned an error.
     frames_not_sent,
-    /// Frames taken and lost with their connection, as far as they had not left the queue.
+    /// The number of frames that were queued but then dropped, typically because their connection ended.
     frames_lost,
-    /// Frames given to a socket.
+    /// The number of frames moved from a send queue to a connection's write buffer.
     frames_out,
-    /// Frames received.
+    /// The number of frames received from peers.
     frames_in,
-    /// Bytes written.
+    /// The number of bytes written to established peer connections.
     bytes_out,
-    /// Bytes read.
+    /// The number of bytes read from established peer connections.
     bytes_in,
-    /// Writes that ended with a flush; frames per flush shows how well batching works.
+    /// The number of completed flushes. The ratio of frames to flushes shows how well batching works.
     flushes,
 }
 
 impl PeerCountersSnapshot {
-    /// Connections open now.
+    /// Returns the number of established connections that are currently open.
     pub const fn links_open(&self) -> u64 {
         (self.links_dialed + self.links_accepted).saturating_sub(self.links_ended)
     }

@@ -1,7 +1,9 @@
-//! Connecting to a peer, again and again, for as long as it is to be reached.
+//! The dialer task, which maintains one outgoing connection to a peer and reconnects for as long as the peer
+//! has an address.
 //!
-//! Where it is may be told by several: the metadata, the configuration, itself. The best address is tried first, and where
-//! nobody answers, or somebody else does, the others have their turn at once. Pauses lie between rounds.
+//! A peer can have several candidate addresses: from the metadata, the configuration or the peer itself. The
+//! dialer tries the preferred address first. If no node responds there, or a different node does, it tries the
+//! other addresses immediately. It backs off only after a full round over the addresses.
 
 use super::call::{CallError, Called};
 use super::handshake::HandshakeError;
@@ -21,16 +23,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Why an attempt came to nothing.
+/// The reason why an attempt to dial a peer failed.
 #[derive(Debug)]
 enum DialError {
-    /// Nobody answered.
+    /// Connecting or the handshake failed, so no hello reply arrived.
     Call(CallError),
-    /// One side refuses.
+    /// The handshake was rejected: by the peer if `by_peer` is true, and otherwise by this node.
     Refused { refusal: HandshakeRefusal, by_peer: bool },
-    /// Its cluster is another than this node's.
+    /// The node at the dialed address belongs to a different cluster.
     Strange { theirs: String, own: String },
-    /// The peer is elsewhere, or the transport stops.
+    /// The attempt was cancelled, because the peer's address changed or was removed, or because the transport
+    /// is stopping.
     Void,
 }
 
@@ -52,18 +55,19 @@ impl fmt::Display for DialError {
 }
 
 impl DialError {
-    /// Whether nobody listens there.
+    /// Whether the connection was refused, which means that no process listens at the address.
     fn is_refused_connection(&self) -> bool {
         matches!(self, Self::Call(CallError::Connect(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    /// Whether trying again soon is of no use: somebody has to mend a configuration.
+    /// Whether the error will persist until an operator fixes a configuration, so that a quick retry is
+    /// pointless.
     fn is_lasting(&self) -> bool {
         match self {
             Self::Refused { refusal, .. } => {
                 !matches!(refusal, HandshakeRefusal::Stopping | HandshakeRefusal::Busy)
             }
-            // A certificate is refused.
+            // A TLS certificate was rejected.
             Self::Call(CallError::Connect(error) | CallError::Handshake(HandshakeError::Io(error))) => {
                 error.kind() == io::ErrorKind::InvalidData
             }
@@ -73,22 +77,26 @@ impl DialError {
     }
 }
 
-/// How long to rest between attempts, and what was said about them.
+/// A dialer's state across attempts: the current backoff, the addresses that failed, and the errors already
+/// logged.
 #[derive(Default)]
 struct Attempts {
     pause: Duration,
-    /// Where nobody was found in this round.
+    /// The addresses that have failed in the current round of dial attempts.
     tried: Vec<PeerAddress>,
-    /// Whether another round may help: something other than a person's mistake stood in the way.
+    /// Whether an attempt in this round failed for a reason other than misconfiguration, so that a quick retry
+    /// may succeed.
     may_help: bool,
-    /// What the log has last of each address, so that one trouble is one line.
+    /// The last error logged for each address. A repetition of the same error is logged only at debug level.
     said: SortedMap<PeerAddress, String>,
-    /// Where somebody else answered, who is left in peace until then, although other addresses are tried quickly.
+    /// The addresses that failed with a permanent error, each with the instant until which the dialer skips it.
+    /// Other addresses are still retried quickly.
     refused: SortedMap<PeerAddress, Instant>,
 }
 
 impl Attempts {
-    /// The addresses that are no use now.
+    /// Returns the addresses that the next attempt should skip: those that failed in this round, and those that
+    /// are suspended.
     fn passed_over(&mut self) -> Vec<PeerAddress> {
         let now = Instant::now();
         self.refused.retain(|_, until| *until > now);
@@ -97,7 +105,7 @@ impl Attempts {
 }
 
 impl<D: Dial> Shared<D> {
-    /// Keeps one connection of a class to a peer, until it is elsewhere.
+    /// Maintains one connection of `class` to a peer, reconnecting with backoff, until `target` is cancelled.
     pub(super) async fn keep_dialing(self: Arc<Self>, mut dialing: Dialing, class: Class) {
         let mut attempts = Attempts::default();
         loop {
@@ -126,7 +134,8 @@ impl<D: Dial> Shared<D> {
                 Err(error) => {
                     self.lose(&attempt.queue);
                     let pause = self.after_failure(&dialing, class, &mut attempts, &attempt, &error);
-                    // Only there it says something of the peer that nobody listens.
+                    // A refused connection suggests that the peer is down only if it occurs at the preferred
+                    // address.
                     if error.is_refused_connection() && attempt.is_best {
                         self.tell_link(dialing.peer, LinkEvent::Refused);
                     }
@@ -147,7 +156,7 @@ impl<D: Dial> Shared<D> {
             };
             tokio::select! {
                 biased;
-                // Only ever closed: the peer is elsewhere.
+                // No value is ever sent: the channel closes to cancel this dialer.
                 _ = dialing.valid.changed() => return,
                 () = dialing.poke.notified(), if !is_up => {}
                 () = rest => {}
@@ -155,7 +164,8 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// One attempt: connect, hello, judgement.
+    /// Makes one dial attempt: connects, exchanges hellos and validates the reply. Aborts if `target` is
+    /// cancelled.
     async fn dial(
         &self,
         dialing: &Dialing,
@@ -203,11 +213,11 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// Tells the other side, which accepted, that this one does not.
+    /// Notifies a peer that accepted our hello that this node rejects its reply, and shuts the stream down.
     async fn decline(&self, stream: &mut D::Stream, refusal: &HandshakeRefusal) {
         use tokio::io::AsyncWriteExt;
         let notice = Notice::Refused(refusal.clone()).frame();
-        // In the oldest format that there is: if not even that is common, the connection just closes.
+        // Use the oldest frame format. A peer that does not support it just sees the connection close.
         let bytes = highwater_core::transport::Format::V1.encode(&notice);
         let said = async {
             stream.write_all(&bytes).await?;
@@ -221,13 +231,13 @@ impl<D: Dial> Shared<D> {
         let peer = dialing.peer;
         match class {
             Class::Control => tracing::info!("connected to node {peer} at {address}"),
-            Class::Bulk => tracing::debug!("connected to node {peer} at {address} for bulk"),
+            Class::Bulk => tracing::debug!("connected to node {peer} at {address} for bulk traffic"),
         }
         self.tell_link(peer, LinkEvent::Up);
     }
 
-    /// How long to rest after a connection that stood. One that fails soon after it stood every time is no better
-    /// than none.
+    /// Returns the backoff to apply after an established connection has ended. A short-lived connection counts
+    /// as a failed attempt, so the backoff keeps growing.
     fn after_link(&self, attempts: &Attempts, begun: Instant, end: &LinkEnd) -> Duration {
         if matches!(end, LinkEnd::RefusedByPeer(refusal) if *refusal != HandshakeRefusal::Malformed) {
             self.options.refused_backoff
@@ -238,7 +248,8 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// How long to rest after an attempt that failed: not at all while there are other addresses.
+    /// Records and logs a failed dial attempt, and returns the backoff before the next one. The backoff is zero
+    /// while untried addresses remain.
     fn after_failure(
         &self,
         dialing: &Dialing,
@@ -263,14 +274,14 @@ impl<D: Dial> Shared<D> {
         };
         let (peer, address) = (dialing.peer, &attempt.address);
         let said = error.to_string();
-        // Both connections have the same trouble; it is told of once, by the one that matters more.
+        // The control and bulk connections fail alike, so only the control connection logs above debug level.
         if attempts.said.get(address) == Some(&said) || class == Class::Bulk {
             tracing::debug!("node {peer} at {address} cannot be used for {class}: {said}");
         } else if error.is_lasting() {
             let pace = self.options.refused_backoff;
             tracing::warn!("node {peer} at {address} cannot be used: {said}; trying again every {pace:?}");
         } else if !attempt.is_last {
-            tracing::info!("node {peer} is not found at {address}: {said}; trying its other addresses");
+            tracing::info!("node {peer} was not found at {address}: {said}; trying its other addresses");
         } else {
             tracing::info!("node {peer} at {address} cannot be reached: {said}; trying again");
         }
@@ -286,13 +297,14 @@ impl<D: Dial> Shared<D> {
         (pause * 2).clamp(self.options.backoff_min, self.options.backoff_max)
     }
 
-    /// Throws away what waited for an attempt that failed.
+    /// Closes the send queue of a failed dial attempt, and counts its frames as lost.
     fn lose(&self, queue: &SendQueue) {
         queue.close(LinkEnd::PeerClosed);
         self.counters.frames_lost.fetch_add(queue.clear() as u64, Relaxed);
     }
 
-    /// A connection that stood is over.
+    /// Handles the end of an established connection: removes it from the peer table, logs the reason, and
+    /// notifies the handler if it was a reset.
     pub(super) fn left(&self, accepted: &Accepted, class: Class, queue: &Arc<SendQueue>, end: &LinkEnd) {
         let id = accepted.peer.id;
         let is_last = {

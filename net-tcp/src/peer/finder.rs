@@ -1,8 +1,9 @@
-//! Asking who is at an address for which the configuration has no id (`controller.quorum.bootstrap.servers`).
+//! Bootstrap discovery: identifies the node at an address that is configured without a node id
+//! (`controller.quorum.bootstrap.servers`).
 //!
-//! The hello of such a question names nobody ([`WHOEVER`]), and the refusal of it names the node that is there, and where
-//! those are that this one knows. From then on all of them are dialed as any others: the one that leads the quorum may be
-//! none of those that the configuration lists.
+//! The discovery hello is addressed to the wildcard id [`WHOEVER`]. The remote node rejects it, and the
+//! rejection carries that node's id and the addresses of the peers that it knows. The transport then dials all
+//! of these nodes as ordinary peers, because the quorum leader may not be among the configured addresses.
 
 use super::Shared;
 use super::call::{CallError, Called};
@@ -13,12 +14,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why nobody was found.
+/// The reason why discovery could not identify the node at a bootstrap address.
 #[derive(Debug)]
 enum FindError {
     Call(CallError),
     Refused(HandshakeRefusal),
-    /// It takes itself for nobody.
+    /// The remote node accepted the wildcard hello, although it should have rejected the hello with its own id.
     Nameless,
 }
 
@@ -33,7 +34,8 @@ impl fmt::Display for FindError {
 }
 
 impl<D: Dial> Shared<D> {
-    /// Asks until somebody answers, and dials whoever it is.
+    /// Queries a bootstrap address, with backoff, until a node identifies itself. Then dials that node and the
+    /// peers that it reports.
     pub(super) async fn find(self: Arc<Self>, at: PeerAddress) {
         let (mut pause, mut said) = (Duration::ZERO, None);
         loop {
@@ -47,7 +49,7 @@ impl<D: Dial> Shared<D> {
                 Err(error) => {
                     let words = error.to_string();
                     if said.as_ref() != Some(&words) {
-                        tracing::info!("nobody is found at {at}: {words}; trying again");
+                        tracing::info!("no node found at {at}: {words}; trying again");
                     }
                     said = Some(words);
                 }
@@ -66,17 +68,17 @@ impl<D: Dial> Shared<D> {
         if id == self.id {
             return tracing::debug!("{at} is this node itself");
         }
-        tracing::info!("node {id} is found at {at}");
+        tracing::info!("node {id} discovered at {at}");
         self.suggest(id, at);
         for (other, its) in others {
             if other != self.id {
-                tracing::debug!("node {id} says that node {other} is at {its}");
+                tracing::debug!("node {id} reports that node {other} is at {its}");
                 self.suggest(other, its);
             }
         }
     }
 
-    /// Looks for a node there, too, if it is not found where it was told to be.
+    /// Adds a fallback address for a peer, and starts dialing the peer if it had no address before.
     fn suggest(self: &Arc<Self>, id: BrokerId, at: PeerAddress) {
         let dialing = self.roster.lock().suggest(id, at);
         if let Some(dialing) = dialing {

@@ -1,4 +1,5 @@
-//! The first words on a connection, in both directions, read to the byte: what follows them is frames.
+//! Reads and writes the hello and its reply, which are the first messages on a peer connection. Reads never go
+//! past the end of the message, because frames follow it.
 
 use crate::listener::Stream;
 use highwater_core::ids::BrokerId;
@@ -7,12 +8,12 @@ use std::fmt;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Why a hello came to nothing.
+/// The reason why the hello handshake failed.
 #[derive(Debug)]
 pub(super) enum HandshakeError {
-    /// The stream failed, or ended.
+    /// The stream failed or ended during the handshake.
     Io(io::Error),
-    /// The other side says something else.
+    /// The remote end sent bytes that are not a valid hello or hello reply.
     Hello(HelloError),
 }
 
@@ -40,7 +41,7 @@ impl From<HelloError> for HandshakeError {
     }
 }
 
-/// Says hello and hears the answer, and where others are, if it tells.
+/// Sends `hello`, and returns the reply together with any peer addresses that the reply lists.
 pub(super) async fn call<S: Stream>(
     stream: &mut S,
     hello: &Hello,
@@ -52,14 +53,14 @@ pub(super) async fn call<S: Stream>(
     Ok((answer, others))
 }
 
-/// Hears a hello.
+/// Reads and decodes the hello that a dialing peer sends.
 pub(super) async fn hear<S: Stream>(stream: &mut S) -> Result<Hello, HandshakeError> {
     let bytes = read_whole(stream).await?;
     let (hello, _) = Hello::decode(&bytes)?.ok_or(HelloError::Malformed)?;
     Ok(hello)
 }
 
-/// Answers a hello, and tells where `others` are.
+/// Sends the reply to a hello, including the given addresses of other peers.
 pub(super) async fn answer<S: Stream>(
     stream: &mut S,
     answer: &HelloAnswer,
@@ -71,9 +72,10 @@ pub(super) async fn answer<S: Stream>(
     Ok(())
 }
 
-/// Reads one message and not a byte more. A stream that cannot become one is given up at its first wrong byte.
+/// Reads exactly one handshake message, without consuming any later byte. Fails as soon as the bytes cannot be
+/// the start of a valid message.
 async fn read_whole<S: Stream>(stream: &mut S) -> Result<Vec<u8>, HandshakeError> {
-    /// Magic and length: no message is shorter.
+    /// The size of the magic and length fields that start every handshake message.
     const PREFIX_BYTES: usize = 6;
     let mut bytes = [0; HELLO_BYTES_MAX];
     let mut have = 0;

@@ -1,8 +1,16 @@
-//! One connection behind its hello, and its task: frames in to the handler, frames out of the queue.
+//! An established peer connection and its task, which passes received frames to the handler and writes queued
+//! frames.
 //!
-//! One hand-written future over one stream, as a client's connection is. Each turn, in this order: take what waits in
-//! the queue, write, read and deliver, look at the clock; and park when nothing moved. A turn is bounded, so that a
-//! peer that never pauses does not keep others from running.
+//! Like a client connection, a link is one hand-written future over one stream. Each step dequeues frames,
+//! writes, reads and delivers, and then checks the timeouts. The task parks when a step makes no progress. A
+//! poll runs a bounded number of steps, so that a peer that sends continuously cannot starve other tasks.
+//!
+//! A link has three states:
+//! - Open: frames flow in both directions. An I/O error, end of stream or timeout ends the link directly.
+//! - Closing: entered when the send queue is closed, or when the peer sends a malformed frame, a rejection or a
+//!   stop message. The link writes its close message, if there is one, and discards what it reads.
+//! - Ended: entered from closing when the peer closes the stream, the stream fails or the linger deadline
+//!   passes.
 
 use super::queue::Outgoing;
 use super::{PeerCounters, PeerOptions, SendQueue, Shared};
@@ -28,48 +36,48 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Steps of one turn before others run.
+/// The maximum number of steps that a link runs in one poll before it yields to other tasks.
 const STEPS_PER_TURN_MAX: usize = 64;
 
-/// Why a connection ended, or is to end.
+/// The reason why a peer connection has ended or must end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LinkEnd {
-    /// The other side closed it.
+    /// The peer closed the connection.
     PeerClosed,
-    /// The other side stops in an orderly way.
+    /// The peer announced that it is shutting down gracefully.
     PeerStopping,
-    /// The other side says that it cannot go on.
+    /// The peer sent a rejection after the handshake, for example because it received a malformed frame.
     RefusedByPeer(HandshakeRefusal),
     /// The socket failed.
     Io(io::ErrorKind),
-    /// A frame longer than its class allows, or of negative length.
+    /// The peer announced a frame length that is negative or above the limit of the connection's class.
     FrameLength(i32),
-    /// Bytes that are no frame.
+    /// The peer sent bytes that do not decode as a frame.
     Frame(FrameError),
-    /// Nothing was heard.
+    /// No bytes arrived within the idle timeout.
     Idle,
-    /// Nothing could be written.
+    /// Writing made no progress within the idle timeout.
     WriteStalled,
-    /// The peer has another connection in its place, or lives again.
+    /// A newer connection with the same peer replaced this one, or the peer restarted.
     Superseded,
-    /// The peer's address is another one, or none.
+    /// The peer's address changed or was removed.
     AddressChanged,
-    /// This node stops.
+    /// This node's transport is stopping.
     Stopped,
 }
 
 impl LinkEnd {
-    /// Whether the end came from outside: a process that dies looks so.
+    /// Whether the peer or the network ended the connection, as happens when the peer's process dies.
     pub(super) const fn is_reset(&self) -> bool {
         matches!(self, Self::PeerClosed | Self::PeerStopping | Self::Io(_))
     }
 
-    /// Whether bytes that are no frame were received.
+    /// Whether the connection ended because the peer sent a malformed frame.
     pub(super) const fn is_corrupt(&self) -> bool {
         matches!(self, Self::FrameLength(_) | Self::Frame(_))
     }
 
-    /// What the other side is told before the connection is closed.
+    /// Returns the message to send to the peer before the connection closes, if this reason has one.
     fn farewell(&self) -> Option<Notice> {
         match self {
             Self::Stopped => Some(Notice::Stopping),
@@ -102,7 +110,7 @@ impl fmt::Display for LinkEnd {
     }
 }
 
-/// What the clock can bring.
+/// The kinds of deadline that a link waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alarm {
     Close,
@@ -111,19 +119,21 @@ enum Alarm {
     WriteStalled,
 }
 
-/// A connection that says why it ends.
+/// The state of a link that is closing: it sends its close message, and waits until `deadline` for the peer to
+/// close.
 struct Closing {
     end: LinkEnd,
     deadline: Instant,
     has_shut_down: bool,
 }
 
-/// Who takes note of what one peer says of another.
+/// Receives the address changes that one peer reports about another peer.
 pub(super) trait Hearsay: Send + Sync {
-    /// A peer is said to be there.
+    /// Records that `peer` has reportedly moved to `address`.
     fn hear_of(&self, peer: BrokerId, at: PeerAddress);
 }
 
+/// An established connection to a peer, with its send queue, buffers and timers.
 pub(super) struct Link<T> {
     stream: T,
     peer: PeerIdentity,
@@ -136,9 +146,9 @@ pub(super) struct Link<T> {
     counters: Arc<PeerCounters>,
     frames: FrameReader,
     output: Output,
-    /// Given to the output and not yet written.
+    /// The number of bytes in `output` that have not been written to the stream yet.
     unwritten_bytes: u64,
-    /// Reused between turns.
+    /// A scratch buffer for frames removed from the send queue, reused across steps.
     taken: Vec<Outgoing>,
     closing: Option<Closing>,
     read_at: Instant,
@@ -147,7 +157,7 @@ pub(super) struct Link<T> {
 }
 
 impl<T: Stream> Link<T> {
-    /// A connection whose hello is done.
+    /// Creates a link over a stream that has completed the handshake.
     pub(super) fn new<D: Dial>(
         shared: &Arc<Shared<D>>,
         stream: T,
@@ -178,10 +188,10 @@ impl<T: Stream> Link<T> {
         }
     }
 
-    /// Carries frames until the connection ends, and says why it did.
+    /// Sends and receives frames until the connection ends, and returns the reason.
     pub(super) async fn run(mut self) -> LinkEnd {
         let end = poll_fn(|cx| self.poll(cx)).await;
-        // Whoever looks for a way to the peer must not find this one any more.
+        // Close the queue, so that senders can no longer enqueue frames for this connection.
         self.queue.close(end.clone());
         let lost = self.queue.clear() as u64;
         self.counters.frames_lost.fetch_add(lost, Relaxed);
@@ -204,7 +214,8 @@ impl<T: Stream> Link<T> {
         Poll::Pending
     }
 
-    /// One step; `Pending` if there was nothing to do.
+    /// Runs one dequeue, write, read and timeout cycle. Returns `Pending` if nothing was read and no deadline
+    /// has passed.
     fn step(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, LinkEnd> {
         let now = Instant::now();
         self.take_queued(now);
@@ -216,13 +227,13 @@ impl<T: Stream> Link<T> {
         Ok(moved)
     }
 
-    /// Whether there is nothing to do before the task is woken. Of a connection that is closing the queue has nothing
-    /// more to tell: it would say again and again that it has ended.
+    /// Registers the waker with the send queue, and returns whether the task can sleep. A closing link ignores
+    /// its queue, which would report forever that it is closed.
     fn rests(&self, cx: &Context<'_>) -> bool {
         self.closing.is_some() || self.queue.park(cx.waker(), self.takes_frames())
     }
 
-    /// Whether the writer has room; if not, the queue is where frames wait.
+    /// Whether the write buffer can accept more frames. If not, frames stay in the send queue.
     fn takes_frames(&self) -> bool {
         self.unwritten_bytes < self.options.write_bytes_max
     }
@@ -244,7 +255,7 @@ impl<T: Stream> Link<T> {
         }
     }
 
-    /// Queues a frame for writing.
+    /// Encodes a frame and appends it to the write buffer.
     fn push(&mut self, Outgoing { frame, parts }: Outgoing, now: Instant) {
         if self.output.is_empty() {
             self.wrote_at = now;
@@ -278,7 +289,8 @@ impl<T: Stream> Link<T> {
         }
     }
 
-    /// Once the farewell is written, says that nothing follows it.
+    /// Shuts down the write side of a closing link. Called once the write buffer, including the close message,
+    /// is flushed.
     fn shut_down(&mut self, cx: &mut Context<'_>) -> Result<(), LinkEnd> {
         let Some(closing) = self.closing.as_mut().filter(|closing| !closing.has_shut_down) else {
             return Ok(());
@@ -291,7 +303,8 @@ impl<T: Stream> Link<T> {
         Ok(())
     }
 
-    /// The stream failed: the end, unless a better reason was there before.
+    /// Converts a stream failure into the link's close reason. A link that is already closing keeps its
+    /// original reason.
     fn broken(&self, reason: &CloseReason) -> LinkEnd {
         match (&self.closing, reason) {
             (Some(closing), _) => closing.end.clone(),
@@ -314,7 +327,8 @@ impl<T: Stream> Link<T> {
         self.read_at = now;
         self.counters.bytes_in.fetch_add(read as u64, Relaxed);
         if self.closing.is_some() {
-            // Read, so that closing does not take the farewell back; and dropped.
+            // Read and discard the input. Closing a socket with unread data resets it, which could lose the
+            // close message.
             self.frames = FrameReader::new(self.class.frame_bytes_max(), self.options.read_bytes_max);
         } else if let Err(end) = self.deliver() {
             self.close(end, now);
@@ -322,7 +336,8 @@ impl<T: Stream> Link<T> {
         Ok(Poll::Ready(()))
     }
 
-    /// Hands whole frames on.
+    /// Decodes all complete frames in the read buffer. Handles link messages here, and passes other frames to
+    /// the handler.
     fn deliver(&mut self) -> Result<(), LinkEnd> {
         loop {
             let bytes = match self.frames.next_frame() {
@@ -350,7 +365,8 @@ impl<T: Stream> Link<T> {
         }
     }
 
-    /// Takes no more frames in either direction; says why, if the other side should know.
+    /// Starts to close the link: stops accepting frames in both directions, and buffers the close message if
+    /// `end` has one.
     fn close(&mut self, end: LinkEnd, now: Instant) {
         self.queue.close(end.clone());
         let farewell = end.farewell();
@@ -361,7 +377,7 @@ impl<T: Stream> Link<T> {
         self.closing = Some(Closing { end, deadline: now + linger, has_shut_down: false });
     }
 
-    /// Acts on a deadline that has passed, or waits for the next.
+    /// Handles the earliest deadline if it has passed, and otherwise sets the timer for it.
     fn poll_clock(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Poll<()>, LinkEnd> {
         let (deadline, alarm) = self.next_alarm();
         if deadline > now {
@@ -369,7 +385,7 @@ impl<T: Stream> Link<T> {
         }
         match alarm {
             Alarm::Close => {
-                let closing = self.closing.take().expect("its deadline rang");
+                let closing = self.closing.take().expect("only a closing link has a close deadline");
                 return Err(closing.end);
             }
             Alarm::Idle => return Err(LinkEnd::Idle),

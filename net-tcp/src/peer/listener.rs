@@ -1,4 +1,5 @@
-//! Accepting connections from peers: who may, and what becomes of the rest.
+//! The peer listener: accepts connections, validates their hellos, and either starts a link or rejects the
+//! connection.
 
 use super::link::Link;
 use super::queue::SendQueue;
@@ -15,7 +16,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 impl<D: Dial> Shared<D> {
-    /// Accepts until the transport stops.
+    /// Accepts peer connections, and spawns a task for each, until the transport stops.
     pub(super) async fn listen<L: Listen>(self: Arc<Self>, mut listener: L) {
         let hellos = Lobby::new("the listener for nodes", self.options.hellos_waiting_max);
         let mut failures = AcceptTrouble::default();
@@ -36,7 +37,8 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// Hears the hello and answers it.
+    /// Reads the hello on an accepted connection, validates it and replies. Returns `None` if the handshake
+    /// fails or is rejected, or if the connection is evicted.
     async fn meet<T: Stream>(
         self: &Arc<Self>,
         mut stream: T,
@@ -65,7 +67,8 @@ impl<D: Dial> Shared<D> {
                 return None;
             }
         };
-        // The roster is about to enter it, so it must not be dropped halfway. The answer takes no time.
+        // The connection is about to enter the peer table, so it must not be evicted halfway. Sending the reply
+        // is quick.
         seat.settle();
         let queue = Arc::new(SendQueue::new(self.options.queue(hello.class)));
         let local = self.local();
@@ -96,7 +99,8 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// A peer that is dialed calls from elsewhere: nothing waits for the old address any longer.
+    /// Processes the listener address in a peer's hello. If this node was dialing the peer at other addresses,
+    /// it restarts the dialers with the new one.
     fn follow(self: &Arc<Self>, hello: &Hello) {
         let Some(address) = &hello.address else { return };
         if let Some(handler) = self.handler.upgrade()
@@ -111,7 +115,8 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// Closes a connection that was refused, after what was answered has left.
+    /// Logs and counts a rejected hello, and shuts the stream down gracefully so that the peer receives the
+    /// rejection.
     async fn turn_away<T: Stream>(
         &self,
         mut stream: T,
@@ -133,7 +138,7 @@ impl<D: Dial> Shared<D> {
         let _ = timeout(self.options.linger_max, stream.shutdown()).await;
     }
 
-    /// Runs an accepted connection, on the runtime of its class.
+    /// Runs the link of an accepted connection on the runtime of its class.
     async fn carry<T: Stream>(
         self: Arc<Self>,
         stream: T,

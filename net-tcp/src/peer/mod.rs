@@ -1,21 +1,24 @@
-//! Connections between nodes: [`PeerTransport`] over TCP, or over whatever `Listen` and `Dial` make of it.
+//! The transport between nodes: implements [`PeerTransport`] over TCP, or over any stream that `Listen` and
+//! `Dial` provide.
 //!
 //! ```text
 //!             ┌ dialer(control) ─┐ hello        ┌───────────┐
 //!  try_send ─>│ dialer(bulk)     │──────> link <┤ the other │
-//!   by queue  └ listener ────────┘ answer       └───────────┘
+//!   by queue  └ listener ────────┘ reply        └───────────┘
 //! ```
 //!
-//! Per peer there are two connections that this node made (one per [`Class`]) and two that the peer made. A node sends
-//! on its own if it knows the peer's address, else on the peer's; it receives on all. A [`link`] is one connection
-//! behind its hello, and one task: it reads, hands frames to the handler, and writes what waits in its queue with one
-//! flush per batch, payload by reference.
+//! For each peer there are two connections that this node dialed (one per [`Class`]) and two that the peer
+//! dialed. A node sends on the connections that it dialed if it knows the peer's address, and otherwise on the
+//! accepted ones. It receives on all four. A [`link`] is a connection that has completed the hello handshake.
+//! One task serves each link: it passes received frames to the handler, and writes queued frames with one flush
+//! per batch, without copying payloads.
 //!
-//! Memory is bounded on both sides: queues by bytes and frames, reading by the frame that is under way, whose buffer
-//! grows with what has arrived. What a peer sends is checked and refused, never asserted; whoever refuses says why,
-//! to its own log and to the other side, and closes.
+//! Memory is bounded in both directions. Send queues have byte and frame limits. A reader buffers only the
+//! current frame, and the buffer grows as bytes arrive. Invalid input from a peer never causes a panic: the
+//! receiving node logs the reason, sends it to the peer, and closes the connection.
 //!
-//! What is queued when a connection ends is lost, as the contract of [`highwater_core::transport`] has it.
+//! Frames that are still queued when a connection ends are lost, as the contract of
+//! [`highwater_core::transport`] allows.
 //!
 //! [`Class`]: highwater_core::transport::Class
 
@@ -58,25 +61,26 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// Large write buffers that are kept for reuse.
+/// The maximum number of large write buffers that a transport pools for reuse.
 const POOLED_BUFFERS_MAX: usize = 8;
 
-/// What a transport is made with, beside its network.
+/// Everything that [`TcpPeers::start`] needs, apart from the dialer and the listener.
 #[derive(Clone)]
 pub struct PeerParts {
-    /// Who this node is.
+    /// This node's identity, cluster id and address, which it presents in handshakes.
     pub local: LocalPeer,
-    /// Who hears what arrives; a transport whose handler is gone closes its connections.
+    /// The receiver of incoming frames and link events. After the handler is dropped, each connection closes
+    /// when its next frame arrives.
     pub handler: Weak<dyn PeerHandler>,
-    /// Where control connections, hellos and the listener run.
+    /// The runtime for control connections, the listener and the handshakes of accepted connections.
     pub control: Handle,
-    /// Where bulk connections run.
+    /// The runtime for bulk connections.
     pub bulk: Handle,
-    /// For the jitter of pauses.
+    /// The random seed for the jitter of reconnect backoffs.
     pub seed: u64,
-    /// Limits and time-outs.
+    /// The transport's limits and timeouts.
     pub options: PeerOptions,
-    /// What the transport counts into.
+    /// The counters that the transport updates.
     pub counters: Arc<PeerCounters>,
 }
 
@@ -86,12 +90,12 @@ impl fmt::Debug for PeerParts {
     }
 }
 
-/// A node's connections to all others. Dropping it is [`PeerTransport::stop`].
+/// A node's transport to all other nodes. Dropping it calls [`PeerTransport::stop`].
 pub struct TcpPeers<D: Dial> {
     shared: Arc<Shared<D>>,
 }
 
-/// What all tasks of a transport share.
+/// The state shared by all tasks of a peer transport: its dialers, listener and links.
 struct Shared<D> {
     dial: D,
     id: BrokerId,
@@ -103,14 +107,15 @@ struct Shared<D> {
     counters: Arc<PeerCounters>,
     pool: Arc<BufferPool>,
     roster: Mutex<Roster>,
-    /// What the node sends to itself, by class.
+    /// The queues for frames that the node sends to itself, indexed by [`Class`].
     own: [Arc<SendQueue>; 2],
-    /// True once the transport stops; every task watches it.
+    /// Becomes true when the transport stops. The transport's tasks watch this flag.
     stopping: watch::Sender<bool>,
-    /// SplitMix64 of the seed, for jitter.
+    /// The seeded random generator for backoff jitter.
     random: Mutex<SplitMix64>,
     refusal_log: Mutex<LogBudget>,
-    /// Who was turned away, and why, as the log has it: they come again every few seconds.
+    /// Rate-limits the warnings about rejected peers, keyed by peer and reason. A rejected peer retries every
+    /// few seconds.
     turned_away: Mutex<Notices<String>>,
     started: Instant,
 }
@@ -122,7 +127,8 @@ impl<D: Dial> fmt::Debug for TcpPeers<D> {
 }
 
 impl<D: Dial> TcpPeers<D> {
-    /// Starts to listen, if there is a listener, and to connect to whoever [`PeerTransport::set_address`] tells of.
+    /// Starts the transport. It accepts connections on `listener`, if given, and dials each peer whose address
+    /// is passed to [`PeerTransport::set_address`].
     pub fn start<L: Listen>(parts: PeerParts, dial: D, listener: Option<L>) -> Arc<Self> {
         let PeerParts { local, handler, control, bulk, seed, options, counters } = parts;
         let shared = Arc::new(Shared {
@@ -154,7 +160,7 @@ impl<D: Dial> TcpPeers<D> {
         Arc::new(Self { shared })
     }
 
-    /// What it has counted.
+    /// Returns the transport's connection and traffic counters.
     pub fn counters(&self) -> &Arc<PeerCounters> {
         &self.shared.counters
     }
@@ -172,7 +178,7 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
         frame: Frame,
         parts: Vec<Part>,
     ) -> Result<(), SendError> {
-        assert_ne!(frame.kind, FrameKind::Link, "the transport's own frames are not for others to send");
+        assert_ne!(frame.kind, FrameKind::Link, "link frames are reserved for the transport");
         let shared = &*self.shared;
         let sent = match frame.check_with(&parts, class) {
             Err(_) => Err(SendError::TooLarge),
@@ -200,7 +206,7 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
     }
 
     fn set_cluster_id(&self, cluster_id: &str) {
-        assert!(cluster_id.len() <= CLUSTER_ID_BYTES_MAX, "a cluster id fits a hello");
+        assert!(cluster_id.len() <= CLUSTER_ID_BYTES_MAX, "the cluster id is too long for a hello");
         self.shared.local.lock().cluster_id = Some(cluster_id.to_owned());
     }
 
@@ -228,7 +234,7 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// Keeps both connections to a peer.
+    /// Spawns the tasks that maintain the control connection and the bulk connection to a peer.
     fn dial_both(self: &Arc<Self>, dialing: &Dialing) {
         for class in Class::ALL {
             let (shared, dialing) = (self.clone(), dialing.clone());
@@ -236,7 +242,8 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// The queue that leads to a peer.
+    /// Returns the send queue for frames of `class` to node `to`, which is a loopback queue if `to` is this
+    /// node.
     fn queue_to(&self, to: BrokerId, class: Class) -> Result<Arc<SendQueue>, SendError> {
         if self.is_stopping() {
             return Err(SendError::Stopped);
@@ -251,10 +258,10 @@ impl<D: Dial> Shared<D> {
         *self.stopping.borrow()
     }
 
-    /// Returns when the transport stops.
+    /// Waits until the transport stops.
     async fn stopped(&self) {
         let mut stopping = self.stopping.subscribe();
-        // Its sender lives in `self`.
+        // This cannot fail, because `self` owns the sender.
         let _ = stopping.wait_for(|stopping| *stopping).await;
     }
 
@@ -270,7 +277,7 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// Brings what the node sends to itself back to it.
+    /// Delivers the frames that the node sends to itself to its own handler, until the transport stops.
     async fn deliver_own(&self, class: Class) {
         let queue = &self.own[class as usize];
         let me = self.local().identity;
@@ -285,19 +292,19 @@ impl<D: Dial> Shared<D> {
                 let Some(handler) = self.handler.upgrade() else { return };
                 handler.received(&me, class, frame);
             }
-            // A node that talks to itself without end lets others run.
+            // Yield, so that a continuous stream of loopback frames cannot starve other tasks.
             tokio::task::yield_now().await;
         }
     }
 
-    /// A pause between half of `at_most` and all of it.
+    /// Returns a random delay between `delay_max / 2` and `delay_max`.
     fn jittered(&self, at_most: Duration) -> Duration {
         let half = at_most / 2;
         let spread = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
         half + Duration::from_nanos(self.random.lock().next_u64() % spread)
     }
 
-    /// Warns of a node that is turned away, once a minute for each reason.
+    /// Logs a warning that a peer's hello was rejected, at most once a minute for each peer and reason.
     fn warn_of_visitor(&self, who: &Who<'_>, address: SocketAddr, why: &str) {
         let now =
             CoreInstant::from_nanos(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX));
@@ -306,7 +313,7 @@ impl<D: Dial> Shared<D> {
         }
     }
 
-    /// Warns of something a peer did, unless it does it all the time.
+    /// Logs a warning about a peer's behaviour, unless the transport has used up its log budget.
     fn warn(&self, what: fmt::Arguments<'_>) {
         if let Some(suppressed) = self.refusal_log.lock().spend(Instant::now()) {
             tracing::warn!(suppressed, "{what}");
@@ -317,23 +324,26 @@ impl<D: Dial> Shared<D> {
 impl<D: Dial> Hearsay for Shared<D> {
     fn hear_of(&self, peer: BrokerId, at: PeerAddress) {
         if peer != self.id {
-            tracing::debug!("node {peer} is said to have moved to {at}");
+            tracing::debug!("node {peer} has reportedly moved to {at}");
             self.roster.lock().hear_of(peer, at);
         }
     }
 }
 
-/// A peer that is being connected to. Ends when the roster drops its side.
+/// A dialer task's handle to the peer that it connects to. The task ends when the peer table drops the matching
+/// `DialState`.
 #[derive(Clone)]
 struct Dialing {
     peer: BrokerId,
-    /// Closed once the peer is known to be elsewhere, or gone.
+    /// A channel that closes to cancel the dialer when the peer gets a new address, is removed, or the
+    /// transport stops.
     valid: watch::Receiver<()>,
-    /// Cuts the pause between attempts short: the peer was heard of.
+    /// Interrupts the backoff between dial attempts when the peer connects to this node or an address for it is
+    /// reported.
     poke: Arc<Notify>,
 }
 
-/// A word for logs.
+/// Formats a peer's identity as `node <id>` for log messages.
 struct Who<'a>(&'a PeerIdentity);
 
 impl fmt::Display for Who<'_> {

@@ -1,50 +1,53 @@
-//! Limits and time-outs of connections between nodes, each with its name.
+//! The limits and timeouts of connections between nodes.
 
 use highwater_core::transport::Class;
 use std::time::Duration;
 
-/// What may wait for one connection.
+/// The capacity of one connection's send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueLimits {
-    /// How many frames.
+    /// The maximum number of queued frames.
     pub frames_max: usize,
-    /// How many bytes of them; a single frame is taken whatever its size.
+    /// The maximum total size of the queued frames, in bytes. An empty queue accepts one frame of any size.
     pub bytes_max: u64,
 }
 
-/// Limits and time-outs of a transport.
+/// The limits and timeouts of a peer transport.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerOptions {
-    /// Longest wait for a connection to be made. A cut network answers nothing; a new attempt is more use then than
-    /// the kernel's own, which come ever more rarely.
+    /// The timeout for establishing a connection. A partitioned network drops packets silently, and a new
+    /// attempt then succeeds sooner than the kernel's increasingly rare retransmissions.
     pub connect_max: Duration,
-    /// Longest wait for a hello, or for the answer to one.
+    /// The timeout for receiving a hello or the reply to a hello.
     pub hello_max: Duration,
-    /// A connection on which nothing was written for so long says that it is alive.
+    /// A connection sends a keep-alive message after it has written nothing for this duration.
     pub keep_alive: Duration,
-    /// A connection on which nothing was read, or nothing could be written, for so long is closed.
+    /// A connection is closed after it has received nothing, or its writes have stalled, for this duration.
     pub idle_max: Duration,
-    /// How long a connection that is being closed may take to say why.
+    /// The maximum time that a closing connection may spend on delivering its close reason to the peer.
     pub linger_max: Duration,
-    /// First pause between attempts to connect; doubles up to `backoff_max`, each with jitter.
+    /// The initial backoff between dial attempts. The backoff doubles up to `backoff_max`, and jitter is
+    /// applied to each delay.
     pub backoff_min: Duration,
-    /// Longest pause between attempts to connect.
+    /// The maximum backoff between dial attempts.
     pub backoff_max: Duration,
-    /// Pause after an attempt that the other side, or this one, refused: a person has to mend that.
+    /// The backoff after either node rejected the handshake for a reason that an operator has to fix.
     pub refused_backoff: Duration,
-    /// A connection that lasted so long is replaced at once when it ends.
+    /// The age at which a connection counts as stable. When a stable connection ends, the dialer reconnects
+    /// without backoff.
     pub stable_after: Duration,
-    /// Connections accepted whose hello has not come yet. One more replaces one of them.
+    /// The maximum number of accepted connections that have not sent their hello yet. At the limit, a new
+    /// connection evicts one of them.
     pub hellos_waiting_max: usize,
-    /// Connections accepted from all peers together.
+    /// The maximum number of accepted connections, summed over all peers.
     pub accepted_max: usize,
-    /// What may wait for a control connection.
+    /// The send queue limits of each control connection.
     pub control_queue: QueueLimits,
-    /// What may wait for a bulk connection.
+    /// The send queue limits of each bulk connection.
     pub bulk_queue: QueueLimits,
-    /// The most bytes taken from a queue into a write at once.
+    /// The size of a link's write buffer, in bytes, at which the link stops dequeuing frames.
     pub write_bytes_max: u64,
-    /// The most bytes asked of a socket at once.
+    /// The maximum number of bytes requested from a socket in one read.
     pub read_bytes_max: usize,
 }
 
@@ -71,7 +74,7 @@ impl Default for PeerOptions {
 }
 
 impl PeerOptions {
-    /// What may wait for a connection of this class.
+    /// Returns the send queue limits for a connection of `class`.
     pub const fn queue(&self, class: Class) -> QueueLimits {
         match class {
             Class::Control => self.control_queue,

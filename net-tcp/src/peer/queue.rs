@@ -1,4 +1,5 @@
-//! What waits for one connection: bounded by frames and bytes, filled by anyone, emptied by the connection's task.
+//! The send queue of one peer connection, bounded by frame count and bytes. Any task may enqueue frames, and
+//! the connection's task dequeues them.
 
 use super::QueueLimits;
 use super::link::LinkEnd;
@@ -8,7 +9,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// A frame, and the parts that follow its payload.
+/// A frame queued for sending, with the additional parts that follow its payload on the wire.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     pub(super) frame: Frame,
@@ -46,7 +47,7 @@ impl SendQueue {
         Self { limits, state: Mutex::default() }
     }
 
-    /// Queues a frame, or says why not.
+    /// Enqueues a frame. Fails if the queue is closed or full. An empty queue accepts a frame of any size.
     pub(super) fn push(&self, frame: Outgoing) -> Result<(), SendError> {
         let waker = {
             let mut state = self.state.lock();
@@ -69,8 +70,8 @@ impl SendQueue {
         Ok(())
     }
 
-    /// Takes frames of about `bytes_max` bytes, at least one if there is any, and tells whether the connection is to
-    /// end.
+    /// Moves frames to `into` until their total size reaches `bytes_max`, which the last frame may exceed.
+    /// Returns the close reason if the queue is closed.
     pub(super) fn take(&self, bytes_max: u64, into: &mut Vec<Outgoing>) -> Option<LinkEnd> {
         let mut state = self.state.lock();
         let mut taken = 0;
@@ -84,8 +85,9 @@ impl SendQueue {
         state.end.clone()
     }
 
-    /// Leaves a waker for the next frame or the end; false if there is something to take already. A full writer
-    /// (`wants_frames` false) is woken for the end only.
+    /// Registers `waker` to be woken by the next `push` or `close`. Returns false instead if the queue is
+    /// closed, or if `wants_frames` is true and frames are queued. A link whose write buffer is full passes
+    /// false for `wants_frames`.
     pub(super) fn park(&self, waker: &Waker, wants_frames: bool) -> bool {
         let mut state = self.state.lock();
         if state.end.is_some() || (wants_frames && !state.frames.is_empty()) {
@@ -98,7 +100,8 @@ impl SendQueue {
         true
     }
 
-    /// Takes no more frames; whoever empties the queue ends for this reason. The first reason stays.
+    /// Closes the queue, so that it rejects new frames and its connection ends with reason `end`. If the queue
+    /// is already closed, the first reason is kept.
     pub(super) fn close(&self, end: LinkEnd) {
         let waker = {
             let mut state = self.state.lock();
@@ -110,7 +113,7 @@ impl SendQueue {
         }
     }
 
-    /// Throws away what waits; how many frames it was.
+    /// Discards all queued frames, and returns their number.
     pub(super) fn clear(&self) -> usize {
         let frames = {
             let mut state = self.state.lock();
@@ -120,7 +123,7 @@ impl SendQueue {
         frames.len()
     }
 
-    /// Waits for frames and takes them; false once the queue is closed.
+    /// Waits for frames and moves all of them to `into`. Returns false once the queue is closed.
     pub(super) async fn wait(&self, into: &mut Vec<Outgoing>) -> bool {
         poll_fn(|cx| {
             loop {
@@ -151,17 +154,17 @@ mod tests {
     #[test]
     fn a_queue_is_full_by_frames_or_by_bytes_and_never_for_the_first() {
         let queue = SendQueue::new(QueueLimits { frames_max: 3, bytes_max: 1000 });
-        assert_eq!(queue.push(frame(5000)), Ok(()), "one that is larger than the queue, alone");
+        assert_eq!(queue.push(frame(5000)), Ok(()), "an empty queue accepts an oversized frame");
         assert_eq!(queue.push(frame(1)), Err(SendError::QueueFull));
         let mut taken = Vec::new();
         assert_eq!(queue.take(1, &mut taken), None);
-        assert_eq!(taken.len(), 1, "at least one");
+        assert_eq!(taken.len(), 1, "at least one frame is dequeued");
         for _ in 0..3 {
             assert_eq!(queue.push(frame(100)), Ok(()));
         }
         assert_eq!(queue.push(frame(1)), Err(SendError::QueueFull), "the fourth frame");
         assert_eq!(queue.clear(), 3);
-        assert_eq!(queue.push(frame(900)), Ok(()), "its bytes were given back");
+        assert_eq!(queue.push(frame(900)), Ok(()), "clearing frees the byte capacity");
         assert_eq!(queue.push(frame(900)), Err(SendError::QueueFull));
     }
 
@@ -169,7 +172,7 @@ mod tests {
     fn frames_leave_in_order_and_by_size() {
         let queue = SendQueue::new(QueueLimits { frames_max: 10, bytes_max: 1 << 20 });
         for bytes in [100, 200, 300] {
-            queue.push(frame(bytes)).expect("there is room");
+            queue.push(frame(bytes)).expect("the queue has capacity");
         }
         let mut taken = Vec::new();
         queue.take(150, &mut taken);
@@ -184,6 +187,6 @@ mod tests {
         queue.close(LinkEnd::Stopped);
         assert_eq!(queue.take(1, &mut Vec::new()), Some(LinkEnd::Superseded));
         assert_eq!(queue.push(frame(1)), Err(SendError::NotConnected));
-        assert!(!queue.park(Waker::noop(), false), "its end is to be heard of");
+        assert!(!queue.park(Waker::noop(), false), "a closed queue does not let the task park");
     }
 }

@@ -1,4 +1,5 @@
-//! Who is known, where, and connected how. Decides where a frame goes and who may connect; does no IO.
+//! The peer table, which tracks each peer's addresses and connections. It selects the connection for each
+//! outgoing frame and decides which handshakes to accept. It performs no I/O.
 
 use super::link::LinkEnd;
 use super::queue::SendQueue;
@@ -12,6 +13,7 @@ use highwater_core::transport::{
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
+/// The addresses, dial state and established connections of all known peers.
 #[derive(Default)]
 pub(super) struct Roster {
     peers: SortedMap<BrokerId, Peer>,
@@ -19,34 +21,40 @@ pub(super) struct Roster {
     is_stopped: bool,
 }
 
+/// The dial state and established connections of one peer.
 #[derive(Default)]
 struct Peer {
     dialing: Option<Dialed>,
-    /// The life of it that was last reached from here.
+    /// The peer's incarnation id at the time of this node's last successful dial.
     reached: Option<[u8; 16]>,
-    /// Where it called from, if nobody had said that it is there.
+    /// The address that the peer advertised in its hello, if this node did not know that address. It is
+    /// forwarded to other peers.
     moved_to: Option<PeerAddress>,
-    /// Connections behind their hello, the newest last.
+    /// The peer's established connections, oldest first.
     links: Vec<Link>,
 }
 
-/// The most addresses that are kept of one peer.
+/// The maximum number of candidate addresses stored for one peer.
 const ADDRESSES_MAX: usize = 8;
 
-/// What this node does to connect to a peer.
+/// The candidate addresses and outgoing connections of a peer that this node dials.
 struct Dialed {
-    /// Where it may be, never empty: where it was reached or told to be last comes first, the others are for when nobody is
-    /// there any more.
+    /// The peer's candidate addresses; never empty. The preferred address, which was most recently reached or
+    /// set, comes first. The others are fallbacks.
     addresses: Vec<PeerAddress>,
-    /// Dropped when the peer is known to be elsewhere, or gone.
+    /// Dropping this sender cancels the peer's dialer tasks. That happens when the peer gets a new address or
+    /// is removed.
     _valid: watch::Sender<()>,
     poke: Arc<Notify>,
-    /// The attempt or connection of each class; none in the pause between attempts.
+    /// For each class, the send queue of the current dial attempt or outgoing connection. `None` during the
+    /// backoff between attempts.
     queues: [Option<Arc<SendQueue>>; 2],
-    /// For each class, whether the peer closed the last attempt before its hello.
+    /// For each class, whether the last dial attempt ended with an I/O error during the handshake, typically
+    /// because the peer closed the connection.
     is_turned_away: [bool; 2],
 }
 
+/// The peer table's record of one established connection.
 struct Link {
     peer: PeerIdentity,
     class: Class,
@@ -54,20 +62,24 @@ struct Link {
     queue: Arc<SendQueue>,
 }
 
-/// An attempt to connect.
+/// One attempt to dial a peer: the address to try, and the queue in which frames wait for the outcome.
 pub(super) struct Attempt {
     pub(super) address: PeerAddress,
-    /// The peer was last reached there, or told to be there.
+    /// Whether the attempt uses the peer's preferred address, which was most recently reached or set.
     pub(super) is_best: bool,
-    /// Every other address was tried since.
+    /// Whether this attempt is the last of its round, because no other candidate address remains to be tried.
     pub(super) is_last: bool,
     pub(super) queue: Arc<SendQueue>,
 }
 
 impl Roster {
-    /// Where frames to a peer go: to the connection made from here, or, where its address is not known or belongs to an
-    /// earlier life of it, to one that the peer has made. So a peer that comes back elsewhere is answered before it can
-    /// tell where it is. Other connections of the peer must not step in: frames stuck on one would arrive behind later ones.
+    /// Selects the send queue for frames of `class` to peer `to`.
+    ///
+    /// The connection that this node dialed is preferred. An accepted connection is the fallback only if the
+    /// peer has no known address, or if this node has not yet dialed the peer's current incarnation. A peer
+    /// that restarts at a new address thus receives replies before it can announce that address. In other cases
+    /// there is no fallback, because frames stalled on one connection would arrive after later frames on the
+    /// other.
     pub(super) fn queue_to(&self, to: BrokerId, class: Class) -> Result<Arc<SendQueue>, SendError> {
         let peer = self.peers.get(&to).ok_or(SendError::UnknownPeer)?;
         let dialed = peer.dialing.as_ref().and_then(|dialed| dialed.queues[class as usize].as_ref());
@@ -77,21 +89,23 @@ impl Roster {
         };
         let accepted = peer.links.iter().rev().find(may_answer);
         let accepted = accepted.map(|link| &link.queue);
-        // A closed broker calls a plain controller, and refuses each of its calls. Frames that waited for those would be lost.
+        // A broker that requires secure peer connections can dial a plaintext controller, but aborts each
+        // handshake from it. Frames queued for such attempts would be lost, so prefer the accepted connection.
         let is_turned_away =
             peer.dialing.as_ref().is_some_and(|dialed| dialed.is_turned_away[class as usize]);
         let queue = if is_turned_away { accepted.or(dialed) } else { dialed.or(accepted) };
         queue.cloned().ok_or(SendError::NotConnected)
     }
 
-    /// Notes whether the peer has closed an attempt before its hello.
+    /// Records whether the latest dial attempt for `class` was aborted during the handshake.
     pub(super) fn note_attempt(&mut self, dialing: &Dialing, class: Class, is_turned_away: bool) {
         if let Some(dialed) = self.dialed(dialing) {
             dialed.is_turned_away[class as usize] = is_turned_away;
         }
     }
 
-    /// Notes where a peer is by the newest word, or that it is gone; what is to be dialed, if that is news.
+    /// Sets a peer's preferred address, or stops dialing the peer if `address` is `None`. If the address is
+    /// new, cancels the old dialers and returns the target for which the caller must spawn new ones.
     pub(super) fn set_address(&mut self, id: BrokerId, address: Option<PeerAddress>) -> Option<Dialing> {
         if self.is_stopped {
             return None;
@@ -107,7 +121,8 @@ impl Roster {
         let mut addresses = vec![address];
         if let Some(dialed) = &mut peer.dialing {
             if let Some(at) = dialed.addresses.iter().position(|known| *known == addresses[0]) {
-                // It is tried anyway. Whoever is connected elsewhere stays so: there the peer was found.
+                // The address is already a candidate. Prefer it only if there is no outgoing connection, which
+                // would prove that the current address works.
                 if !peer.links.iter().any(|link| !link.is_accepted) {
                     dialed.addresses[..=at].rotate_right(1);
                     dialed.poke.notify_waiters();
@@ -130,8 +145,8 @@ impl Roster {
         Some(Dialing { peer: id, valid, poke })
     }
 
-    /// Notes one more place where a peer may be, for when it is not found where it was said to be; what is to be dialed, if
-    /// nothing was known of it.
+    /// Adds a fallback address for a peer. If the peer had no address, returns the target for which the caller
+    /// must spawn dialers.
     pub(super) fn suggest(&mut self, id: BrokerId, address: PeerAddress) -> Option<Dialing> {
         let known = self.peers.get_mut(&id).and_then(|peer| peer.dialing.as_mut());
         let Some(Dialed { addresses, poke, .. }) = known else { return self.set_address(id, Some(address)) };
@@ -143,14 +158,18 @@ impl Roster {
         None
     }
 
-    /// The peers whose addresses are known, each with the best of them.
+    /// Returns the preferred address of each peer that has an address.
     pub(super) fn addresses(&self) -> Vec<(BrokerId, PeerAddress)> {
         let address = |peer: &Peer| peer.dialing.as_ref().map(|dialed| dialed.addresses[0].clone());
         self.peers.iter().filter_map(|(id, peer)| Some((*id, address(peer)?))).collect()
     }
 
-    /// A peer that calls says where it is; what is to be dialed, if it was looked for elsewhere. One that nobody looks for is
-    /// left alone, and one that is reached as it is, too: not everybody can be where it takes itself to be.
+    /// Applies the address that a peer advertised in its hello. Returns the target for which the caller must
+    /// spawn dialers if the address replaces the preferred one.
+    ///
+    /// Does nothing for a peer that this node does not dial. If this node already has an outgoing connection to
+    /// the same incarnation, the address becomes only a fallback, because a peer's advertised address may be
+    /// unreachable from here.
     pub(super) fn follow(&mut self, from: &PeerIdentity, address: &PeerAddress) -> Option<Dialing> {
         let peer = self.peers.get_mut(&from.id)?;
         let is_known = peer.dialing.as_ref()?.addresses.contains(address);
@@ -168,17 +187,17 @@ impl Roster {
         self.set_address(from.id, Some(address.clone()))
     }
 
-    /// Says something to every other peer that is connected, once.
+    /// Sends `message` to every connected peer other than `except`, on one control connection each.
     fn tell_others(&self, but: BrokerId, notice: &Notice) {
         for peer in self.peers.iter().filter(|(id, _)| **id != but).map(|(_, peer)| peer) {
             if let Some(link) = peer.links.iter().rev().find(|link| link.class == Class::Control) {
-                // One that ends hears of it when it connects again.
+                // If the connection is closing, the peer receives the address change when it reconnects.
                 let _ = link.queue.push(notice.frame().into());
             }
         }
     }
 
-    /// Tells a peer that has just connected where those are that have moved.
+    /// Sends a newly connected peer the new addresses of all other peers that have moved.
     fn tell_moved(&self, to: BrokerId, queue: &SendQueue) {
         for (id, peer) in self.peers.iter().filter(|(id, _)| **id != to) {
             if let Some(at) = &peer.moved_to {
@@ -187,15 +206,17 @@ impl Roster {
         }
     }
 
-    /// Another peer says where one is. It may help if that one is looked for, and is not found.
+    /// Adds an address for peer `id` that a third node reported, as a fallback. Does nothing unless this node
+    /// dials that peer.
     pub(super) fn hear_of(&mut self, id: BrokerId, address: PeerAddress) {
         if self.peers.get(&id).is_some_and(|peer| peer.dialing.is_some()) {
             self.suggest(id, address);
         }
     }
 
-    /// Begins an attempt to connect, at the first address that was not tried yet: from now on frames wait for its outcome.
-    /// None if the peer is elsewhere, or gone.
+    /// Starts a dial attempt at the first candidate address that is not in `tried`, or else at the preferred
+    /// address. From now on, frames for the peer wait in the attempt's queue. Returns `None` if `target` has
+    /// been cancelled.
     pub(super) fn begin_dial(
         &mut self,
         dialing: &Dialing,
@@ -212,20 +233,21 @@ impl Roster {
         Some(Attempt { address: address.clone(), is_best: at == 0, is_last: others == 0, queue })
     }
 
-    /// Ends an attempt or the connection it led to.
+    /// Removes the send queue of a dial attempt that failed, or whose connection has ended.
     pub(super) fn end_dial(&mut self, dialing: &Dialing, class: Class) {
         if let Some(dialed) = self.dialed(dialing) {
             dialed.queues[class as usize] = None;
         }
     }
 
-    /// What is known of this very address; a later one has its own signal.
+    /// Returns the dial state that belongs to `target`. Returns `None` if the peer was removed, or if a new
+    /// address has replaced that state.
     fn dialed(&mut self, dialing: &Dialing) -> Option<&mut Dialed> {
         let dialed = self.peers.get_mut(&dialing.peer)?.dialing.as_mut()?;
         Arc::ptr_eq(&dialed.poke, &dialing.poke).then_some(dialed)
     }
 
-    /// Judges a hello and, if it is accepted, enters the connection.
+    /// Validates an incoming hello, and registers the connection if the hello is accepted.
     pub(super) fn accept(
         &mut self,
         local: &LocalPeer,
@@ -244,7 +266,9 @@ impl Roster {
         Ok(accepted)
     }
 
-    /// Judges the answer to a hello and, if it is good, enters the connection.
+    /// Validates the reply to this node's hello. On success, registers the connection and makes its address the
+    /// preferred one. In an error, the flag is true if the peer rejected the handshake, and false if this node
+    /// did.
     pub(super) fn conclude(
         &mut self,
         local: &LocalPeer,
@@ -265,7 +289,7 @@ impl Roster {
         Ok(accepted)
     }
 
-    /// Who of this id is connected.
+    /// Returns the identity on the newest connection with node `id`, or `None` if that node is not connected.
     fn alive(&self, id: BrokerId) -> Option<PeerIdentity> {
         Some(self.peers.get(&id)?.links.last()?.peer)
     }
@@ -273,8 +297,8 @@ impl Roster {
     fn enter(&mut self, identity: PeerIdentity, class: Class, is_accepted: bool, queue: &Arc<SendQueue>) {
         let peer = self.peers.entry(identity.id).or_default();
         for old in &peer.links {
-            // One process holds a data directory, so that another incarnation on it is its successor; and a peer that
-            // connects again has given the connection before up.
+            // Only one process can lock a data directory, so a different incarnation on it is the successor.
+            // Also, a peer that reconnects has abandoned its previous connection.
             let is_older_life = old.peer.incarnation != identity.incarnation;
             if is_older_life || (old.class == class && old.is_accepted == is_accepted) {
                 old.queue.close(LinkEnd::Superseded);
@@ -293,7 +317,7 @@ impl Roster {
         peer.links.push(Link { peer: identity, class, is_accepted, queue: queue.clone() });
     }
 
-    /// Strikes an ended connection out.
+    /// Removes the ended connection that owns `queue` from the entry of peer `id`.
     pub(super) fn leave(&mut self, id: BrokerId, queue: &Arc<SendQueue>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(at) = peer.links.iter().position(|link| Arc::ptr_eq(&link.queue, queue)) {
@@ -302,7 +326,7 @@ impl Roster {
         self.forget_if_empty(id);
     }
 
-    /// Whether anyone of this id is connected.
+    /// Whether this node has any established connection with node `id`.
     pub(super) fn is_connected(&self, id: BrokerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| !peer.links.is_empty())
     }
@@ -313,7 +337,7 @@ impl Roster {
         }
     }
 
-    /// Ends everything.
+    /// Cancels all dialers and closes all connections. The table rejects new addresses and hellos afterwards.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
         for peer in self.peers.values_mut() {

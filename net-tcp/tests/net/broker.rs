@@ -1,4 +1,5 @@
-//! A broker that answers what a test tells it to, in Kafka's protocol.
+//! Mock brokers that use the Kafka protocol over in-memory streams, and respond through a handler that the test
+//! supplies.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -23,7 +24,8 @@ use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// What a test makes of a request: an answer, or none to leave the client waiting.
+/// A test's request handler. Receives the broker id and the request, and returns the response, or `None` to
+/// leave the client waiting.
 pub type Handler = dyn Fn(i32, RequestBody) -> Option<ResponseBody> + Send + Sync;
 
 pub struct Broker {
@@ -89,7 +91,7 @@ impl Listen for Door {
     }
 }
 
-/// Brokers named `b1`, `b2`, .. that a client can dial.
+/// A set of mock brokers with the host names `b1`, `b2` and so on, which a client dials in memory.
 #[derive(Clone)]
 pub struct Town {
     doors: Arc<Vec<mpsc::UnboundedSender<DuplexStream>>>,
@@ -132,12 +134,12 @@ impl Town {
         Self { doors: Arc::new(doors), servers: Arc::new(servers), brokers: Arc::new(services) }
     }
 
-    /// A client with short pauses.
+    /// Creates a client for the mock brokers, with short retry backoffs.
     pub fn cluster(&self, bootstrap: &str) -> Cluster<Town> {
         Cluster::new(self.clone(), bootstrap, options()).unwrap()
     }
 
-    /// How often a broker was asked for something.
+    /// Returns the number of requests for API `key` that the broker with id `broker` has received.
     pub fn count(&self, broker: usize, key: ApiKey) -> usize {
         self.brokers[broker - 1].requests.lock().unwrap().iter().filter(|(asked, _)| *asked == key).count()
     }
@@ -153,7 +155,7 @@ pub fn options() -> ClusterOptions {
     }
 }
 
-/// Metadata of one topic `t` whose partitions have these leaders.
+/// Builds a Metadata response with `brokers` brokers and one topic `t`, whose partitions are led by `leaders`.
 pub fn metadata(brokers: i32, leaders: &[i32]) -> MetadataResponse {
     let broker = |node_id| MetadataResponseBroker {
         node_id,

@@ -1,4 +1,4 @@
-//! The client's connections and its view of a cluster.
+//! Tests of the client's connections, metadata cache and request routing.
 
 use crate::broker::*;
 use highwater_client::*;
@@ -45,7 +45,7 @@ async fn versions_are_those_that_both_speak() {
         advertised_min: 0,
         flexible_min,
     };
-    // An old broker: it does not know the version of ApiVersions that the client asks in first.
+    // An old broker, which does not support the ApiVersions version that the client tries first.
     let table = ApiTable::new([range(ApiKey::ApiVersions, 2, 3), range(ApiKey::Heartbeat, 2, 4)]);
     let town = Town::build(1, table, |_, _| throttled(1));
     let connection = connect(&town, ClientOptions::default()).await.unwrap();
@@ -54,7 +54,7 @@ async fn versions_are_those_that_both_speak() {
     assert_eq!(connection.send(&HeartbeatRequest::default()).await.unwrap().throttle_time_ms, 1);
 }
 
-/// So answers Kafka before 3.9.
+/// Kafka before 3.9 rejects a newer ApiVersions request with a response that lists only ApiVersions itself.
 #[tokio::test]
 async fn a_broker_whose_refusal_lists_only_api_versions_is_asked_again() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -146,7 +146,7 @@ async fn the_cluster_routes_to_leaders_and_learns_of_new_ones() {
     let answer = cluster.send_to(second, &HeartbeatRequest::default()).await.unwrap();
     assert_eq!(answer.throttle_time_ms, 2);
     moved.store(1, Relaxed);
-    assert_eq!(leader(0).await.unwrap().0, BrokerId(1), "nobody said that it moved");
+    assert_eq!(leader(0).await.unwrap().0, BrokerId(1), "the cached leader is used until it is invalidated");
     cluster.forget("t");
     assert_eq!(leader(0).await.unwrap().0, BrokerId(2));
     assert_eq!(cluster.topic_name(Uuid([7; 16])), Some("t".into()));
@@ -183,9 +183,9 @@ async fn what_may_pass_is_tried_again_and_what_may_not_is_told() {
     });
     let cluster = town.cluster("b1:9092");
     assert_eq!(cluster.leader("t", PartitionIndex(0)).await.unwrap().0, BrokerId(1));
-    assert_eq!(asked.load(Relaxed), 1, "a partition can be used though nobody leads another");
+    assert_eq!(asked.load(Relaxed), 1, "a partition is usable while another has no leader");
     assert_eq!(cluster.leader("t", PartitionIndex(1)).await.unwrap().0, BrokerId(1));
-    assert_eq!(asked.load(Relaxed), 4, "asked until the partition had a leader");
+    assert_eq!(asked.load(Relaxed), 4, "metadata is refreshed until the partition has a leader");
     assert_eq!(cluster.coordinator("slow").await, Ok(BrokerId(1)));
     let refused = cluster.coordinator("bad").await.unwrap_err();
     assert_eq!(refused, ClientError::kafka(ErrorCode::InvalidGroupId));
@@ -194,7 +194,7 @@ async fn what_may_pass_is_tried_again_and_what_may_not_is_told() {
 #[tokio::test]
 async fn a_connection_that_broke_is_made_again() {
     let town = Town::build(1, ApiTable::served(), |_, body| match body {
-        RequestBody::Heartbeat(request) if request.group_id == "die" => panic!("as the test asked"),
+        RequestBody::Heartbeat(request) if request.group_id == "die" => panic!("injected panic"),
         RequestBody::Heartbeat(_) => throttled(1),
         _ => None,
     });
@@ -219,7 +219,8 @@ fn addresses() {
 #[tokio::test]
 async fn a_controller_that_died_is_waited_for_until_another_is_named() {
     let asked = AtomicUsize::new(0);
-    // Broker 3 is the controller at first, and is gone; the others name it until they have elected broker 2.
+    // Broker 3 was the controller and is down. The other brokers report it as controller until they elect
+    // broker 2.
     let town = Town::build(2, ApiTable::served(), move |_, body| match body {
         RequestBody::Metadata(_) => {
             let controller_id = if asked.fetch_add(1, Relaxed) < 3 { 3 } else { 2 };
@@ -246,7 +247,7 @@ async fn a_controller_that_died_is_waited_for_until_another_is_named() {
     assert_eq!((town.count(1, ApiKey::Heartbeat), town.count(2, ApiKey::Heartbeat)), (0, 1));
 }
 
-/// A broker that tells clients to connect to `host`.
+/// Starts one mock broker that advertises `host` as its address.
 fn advertising(host: &'static str) -> Town {
     Town::build(1, ApiTable::served(), move |_, body| match body {
         RequestBody::Metadata(_) => {
@@ -267,14 +268,14 @@ async fn an_address_that_was_told_wrongly_is_blamed_at_once() {
     let address = |host: &str| BrokerAddress { host: host.into(), port: 9092 };
     let why = Box::new(ClientError::Io(std::io::ErrorKind::NotFound));
     let wrong = ClientError::WrongAddress { told: address("container"), by: address("b1"), why };
-    cluster.refresh(Some(&["t"])).await.expect("the broker that was named answers");
+    cluster.refresh(Some(&["t"])).await.expect("the bootstrap broker responds");
     let asked = town.count(1, ApiKey::Metadata);
     assert_eq!(cluster.send_to(BrokerId(1), &HeartbeatRequest::default()).await.unwrap_err(), wrong);
     assert_eq!(cluster.send_to_controller(&HeartbeatRequest::default()).await.unwrap_err(), wrong);
     let producer = Producer::new(cluster.clone(), ProducerOptions::default()).await.unwrap();
     let sent = producer.send("t", None, NewRecord::default()).await.unwrap_err();
     assert_eq!(sent, SendError::Client(wrong.clone()));
-    assert!(town.count(1, ApiKey::Metadata) <= asked + 1, "nothing was tried again");
+    assert!(town.count(1, ApiKey::Metadata) <= asked + 1, "no request was retried");
     assert!(
         wrong.to_string().starts_with("the broker at b1:9092 tells clients to connect to container:9092")
     );
@@ -282,7 +283,7 @@ async fn an_address_that_was_told_wrongly_is_blamed_at_once() {
 
 #[tokio::test]
 async fn an_address_is_not_blamed_while_another_that_was_told_answers() {
-    // Broker 2 has died; the client knows broker 1 by another name than the cluster does.
+    // Broker 2 is down. The client bootstraps from broker 1 under a different name than the advertised one.
     let town = Town::build(1, ApiTable::served(), |_, body| match body {
         RequestBody::Metadata(_) => Some(metadata(2, &[2]).into()),
         _ => None,

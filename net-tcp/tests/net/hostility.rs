@@ -1,4 +1,4 @@
-//! Peers that break the rules, on purpose or by accident, and what they can cost.
+//! Tests that the server limits the damage from clients that violate the protocol, stall or exceed limits.
 
 use crate::common::*;
 use highwater_net_tcp::*;
@@ -39,7 +39,7 @@ async fn headers_that_do_not_parse_close() {
         &[0],
         &[0, 3, 0, 1, 0, 0, 0],
         &[0, 3, 0, 1, 0, 0, 0, 1],
-        // Client ids of −2 bytes and of more bytes than there are.
+        // Client id lengths that are invalid: −2, and longer than the rest of the frame.
         &[0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xfe, b'x', b'x'],
         &[0, 3, 0, 1, 0, 0, 0, 1, 0x7f, 0xff, b'x'],
         // Tagged fields: a count without fields, a field longer than the frame.
@@ -81,7 +81,7 @@ async fn the_service_closes_in_its_turn() {
     house.until(|seen| seen.held.len() == 1).await;
     house.release(0, b"before");
     assert_eq!(client.recv().await.1, b"before");
-    assert!(client.closed().await.is_empty(), "nothing behind the close is answered");
+    assert!(client.closed().await.is_empty(), "requests after the close receive no response");
     assert_eq!(house.first_close().await, CloseReason::Service("malformed body".into()));
 }
 
@@ -133,7 +133,7 @@ async fn who_does_not_read_is_closed_and_costs_little() {
     assert_eq!(
         house.script.seen(|seen| seen.headers.len()),
         2,
-        "no more was asked of the service than the limit lets"
+        "the limit on unsent bytes stops further requests"
     );
 }
 
@@ -239,7 +239,7 @@ async fn shutdown_waits_for_what_was_begun_and_no_longer_than_its_grace() {
     let server = house.server.clone();
     let stopping = tokio::spawn(async move { server.shutdown(Duration::from_millis(300)).await });
     assert!(idle.closed().await.is_empty());
-    // Not taken any more.
+    // The server is shutting down, so it does not process this request.
     busy.send(b"e").await;
     let first_is_busy = house.script.seen(|seen| seen.held[0].0.is_closed());
     assert!(!first_is_busy);
@@ -263,7 +263,7 @@ async fn real_sockets_serve_a_crowd() {
     let mut crowd = Vec::new();
     for _ in 0..200 {
         let mut client = dial(addr).await;
-        // A promise of 90 MB, two bytes of it kept.
+        // Announce a frame of 90 MB, but send only two bytes of it.
         client.send_raw(&[5, 0x5d, 0x4a, 0x80, 0, 3]).await;
         crowd.push(client);
     }
@@ -283,7 +283,8 @@ async fn real_sockets_serve_a_crowd() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Whatever bytes come, cut wherever: the server answers the valid requests before the first fault and survives.
+    /// For arbitrary bytes in arbitrary fragments, the server responds to the valid requests that precede the
+    /// first error, and keeps serving other clients.
     #[test]
     fn random_bytes_harm_nobody(
         valid in 0..5_i32,
@@ -299,7 +300,7 @@ proptest! {
             bytes.extend(claimed.iter().flat_map(|n| n.to_be_bytes()));
             bytes.extend(&garbage);
             for piece in bytes.chunks(cut) {
-                // The server may close before all is sent.
+                // The server may close the connection before all bytes are sent.
                 if client.stream.write_all(piece).await.is_err() {
                     break;
                 }

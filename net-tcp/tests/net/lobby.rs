@@ -1,4 +1,4 @@
-//! Who gives way when a port has as many unauthenticated connections as it may.
+//! Tests which connection is evicted when a listener reaches its limit of unauthenticated connections.
 
 use highwater_net_tcp::{Lobby, Seat};
 use std::future::{Future, pending};
@@ -10,7 +10,8 @@ fn poll<T>(future: std::pin::Pin<&mut impl Future<Output = T>>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Lets a connection of address `host` into a full lobby, and returns the name of the one that it replaces.
+/// Admits a connection from `10.0.0.{host}` while all permits are in use, and returns the name of the evicted
+/// connection.
 fn replaced(
     lobby: &Arc<Lobby>,
     seats: &mut Vec<(&'static str, Seat)>,
@@ -18,11 +19,11 @@ fn replaced(
     host: u8,
 ) -> &'static str {
     let mut admitted = pin!(lobby.admit([10, 0, 0, host].into()));
-    assert!(poll(admitted.as_mut()).is_pending(), "it waits until the other has closed");
+    assert!(poll(admitted.as_mut()).is_pending(), "admission waits until the evicted connection closes");
     let is_evicted = |(_, seat): &(_, Seat)| poll(pin!(seat.attend(pending::<()>()))).is_ready();
     assert_eq!(seats.iter().filter(|seat| is_evicted(seat)).count(), 1);
-    let (evicted, _) = seats.remove(seats.iter().position(is_evicted).expect("there is one"));
-    let Poll::Ready(seat) = poll(admitted) else { panic!("the seat is free") };
+    let (evicted, _) = seats.remove(seats.iter().position(is_evicted).expect("a connection was evicted"));
+    let Poll::Ready(seat) = poll(admitted) else { panic!("the permit was released") };
     seats.push((name, seat));
     evicted
 }
@@ -42,7 +43,7 @@ async fn the_largest_crowd_gives_way_with_its_silent_connections_first() {
     assert_eq!(
         replaced(&lobby, &mut seats, "fifth", 5),
         "alone",
-        "each address has one, and it is the oldest"
+        "with one connection per address, the oldest is evicted"
     );
 }
 

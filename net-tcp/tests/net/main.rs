@@ -1,4 +1,4 @@
-//! The server side, the client and the links between nodes, over real streams.
+//! Integration tests for the server, the client and the peer transport, over sockets and in-memory streams.
 
 mod broker;
 mod client;

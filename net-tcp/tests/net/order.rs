@@ -1,9 +1,11 @@
-//! What is asked behind a change is answered from after it, and nothing else waits.
+//! Tests request ordering on one connection: requests that follow a mutating request wait for its response, and
+//! no other request waits.
 
 use crate::common::*;
 use highwater_net_tcp::*;
 
-/// Sends requests of these APIs in one burst; each is held until the test answers it, in the order in which they began.
+/// Sends one request for each of `apis` in a single write. The service holds each request until the test
+/// releases it by its index in start order.
 async fn burst(house: &House, apis: &[i16]) -> Raw<tokio::io::DuplexStream> {
     let mut client = house.connect(1 << 16);
     let frames = (1..).zip(apis).flat_map(|(id, api)| frame(*api, 3, id, &[HOLD]));
@@ -11,7 +13,8 @@ async fn burst(house: &House, apis: &[i16]) -> Raw<tokio::io::DuplexStream> {
     client
 }
 
-/// Waits until so many requests have begun, gives more the chance to, and tells which have.
+/// Waits until `count` requests have started, yields so that more could start, and returns the correlation ids
+/// of all started requests.
 async fn begun(house: &House, count: usize) -> Vec<i32> {
     house.until(|seen| seen.held.len() >= count).await;
     for _ in 0..20 {
@@ -29,11 +32,11 @@ async fn a_change_is_answered_before_what_is_behind_it_begins() {
     assert_eq!(
         begun(&house, 3).await,
         [1, 2, 3],
-        "the question, and the change behind it, which it does not hold back"
+        "the query starts, and does not block the mutation after it"
     );
-    // The answer before it is missing, so its own cannot leave; it counts nevertheless.
+    // This response cannot be sent before the previous one, but it already unblocks later requests.
     house.release(2, b"changed");
-    assert_eq!(begun(&house, 4).await, [1, 2, 3, 4], "changes of one API wait for each other as well");
+    assert_eq!(begun(&house, 4).await, [1, 2, 3, 4], "mutations of the same API also wait for each other");
     house.release(3, b"changed");
     assert_eq!(begun(&house, 5).await, [1, 2, 3, 4, 5]);
     house.release(4, b"told");
@@ -49,10 +52,10 @@ async fn a_run_of_one_api_is_under_way_together() {
     let mut client = burst(&house, &[RUN, RUN, RUN, SCRIPT, RUN]).await;
     assert_eq!(begun(&house, 3).await, [1, 2, 3]);
     for (n, index) in [2, 0, 1].into_iter().enumerate() {
-        assert_eq!(begun(&house, 3).await.len(), 3, "{n} of three are answered");
+        assert_eq!(begun(&house, 3).await.len(), 3, "{n} of three have a response");
         house.release(index, b"");
     }
-    assert_eq!(begun(&house, 5).await, [1, 2, 3, 4, 5], "who only asks holds back nobody");
+    assert_eq!(begun(&house, 5).await, [1, 2, 3, 4, 5], "a query blocks no later request");
     house.release(4, b"");
     house.release(3, b"");
     for id in 1..=5 {

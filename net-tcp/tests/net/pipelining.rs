@@ -1,4 +1,4 @@
-//! Many requests under way on one connection: order, batches, answers of every kind.
+//! Tests of pipelined requests on one connection: response order, batching, and each kind of response.
 
 use crate::common::*;
 use highwater_net_tcp::*;
@@ -13,7 +13,7 @@ async fn answers_leave_in_the_order_of_their_requests() {
     house.until(|seen| seen.headers.len() == 6).await;
     house.release(2, b"third");
     house.release(1, b"second");
-    // Nothing may have come: the first is not answered.
+    // The server must not have sent anything yet, because the first request has no response.
     house.release(0, b"first");
     let mut got = Vec::new();
     for _ in 0..5 {
@@ -67,14 +67,14 @@ async fn frames_of_every_size_come_through_whole() {
             },
             std::future::ready(())
         );
-        assert!(got == body, "a body of {} bytes came back different", body.len());
+        assert!(got == body, "a body of {} bytes was echoed incorrectly", body.len());
     }
 }
 
 #[tokio::test]
 async fn large_parts_and_files_follow_the_head() {
     let house = House::open(Limits::default());
-    // The peer's buffer is far smaller than the answer: it leaves in many pieces.
+    // The client's buffer is much smaller than the response, so the server needs many writes.
     let mut client = house.connect(10_000);
     for len in [0, 1, 4096, 4097, 100_000, 262_144, 300_001, 2_000_000] {
         let id = client.send(&verb(FILE, len)).await;
@@ -84,7 +84,7 @@ async fn large_parts_and_files_follow_the_head() {
         let id = client.send(&verb(BYTES, len)).await;
         assert_eq!(client.recv().await, (id, vec![7; len as usize]));
     }
-    // Several in one batch: heads, files and parts in one stream of bytes.
+    // Several responses in one batch interleave heads, file parts and byte parts in one stream.
     for len in [5000, 70_000] {
         for kind in [FILE, BYTES, FILE, FILE, ECHO] {
             client.send(&verb(kind, len)).await;
@@ -122,7 +122,7 @@ async fn a_throttled_answer_leaves_at_once_and_mutes() {
     assert_eq!(client.recv().await, (1, vec![]));
     house.until(|seen| seen.headers.len() == 1).await;
     assert_eq!(client.recv().await, (2, b"e behind".to_vec()));
-    // The one thing that a clock must show: never earlier than asked.
+    // Check only the lower bound, which is reliable: the throttle must never end early.
     assert!(sent_at.elapsed().as_millis() >= 200);
     assert_eq!(house.script.seen(|seen| seen.batches.iter().filter(|n| **n > 0).count()), 2);
     assert_eq!(house.server.counters().snapshot().throttles, 1);
@@ -138,8 +138,8 @@ async fn a_connection_that_pauses_answers_and_reads_later() {
     assert_eq!(client.recv().await, (1, pause));
     client.send(b"e behind").await;
     assert_eq!(client.recv().await, (2, b"e behind".to_vec()));
-    assert!(sent_at.elapsed().as_millis() >= 200, "it was read too early");
-    assert_eq!(house.server.counters().snapshot().throttles, 0, "a quota has nothing to do with it");
+    assert!(sent_at.elapsed().as_millis() >= 200, "the request was read before the pause ended");
+    assert_eq!(house.server.counters().snapshot().throttles, 0, "a pause does not count as throttling");
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     client.send_raw(&frame(18, 99, 77, &[0xff; 9])).await;
     let (id, body) = client.recv().await;
     assert_eq!(id, 77);
-    // Error 35, four ranges; Produce is advertised from 0 on.
+    // Error 35 and four API ranges. Produce is advertised from version 0.
     assert_eq!(body[..12], [0, 35, 0, 0, 0, 4, 0, 0, 0, 0, 0, 13]);
     assert_eq!(body.len(), 6 + 4 * 6);
     client.send(b"e").await;
@@ -230,12 +230,12 @@ async fn a_client_in_lockstep_is_served_awake_and_let_go() {
         client.send(b"e").await;
         assert_eq!(client.recv().await, (id, b"e".to_vec()));
     }
-    // Whoever stays awake must still see the clock.
+    // A busy-polling connection must still enforce its idle timeout.
     assert!(matches!(house.first_close().await, CloseReason::Idle));
 }
 
-/// Over a real socket, which is asked itself while its task stays awake: requests whole and in pieces, one that is no small
-/// one, and the end.
+/// Uses a real socket, which the connection's task reads directly while it busy-polls. Covers complete,
+/// fragmented and large requests, and the disconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lockstep_client_may_send_in_pieces_and_leave() {
     let limits = Limits {
@@ -262,7 +262,8 @@ async fn a_lockstep_client_may_send_in_pieces_and_leave() {
     assert!(matches!(house.first_close().await, CloseReason::PeerClosed));
 }
 
-/// A consumer waits for what a producer brings: it is told before the producer is.
+/// When a produce request completes a waiting fetch, the consumer receives its response before the producer
+/// does.
 #[tokio::test]
 async fn whoever_waited_is_answered_before_the_one_who_brought_it() {
     let house = House::open(Limits::default());

@@ -1,4 +1,4 @@
-//! The producer and the consumer against brokers that keep logs and misbehave as told.
+//! Tests of the producer and the consumer against mock brokers that store logs and inject faults.
 
 use crate::broker::*;
 use bytes::Bytes;
@@ -16,18 +16,20 @@ use std::time::Duration;
 
 const TOPIC: Uuid = Uuid([7; 16]);
 
-/// A world of two brokers and a topic `t` of two partitions, kept by both.
+/// The state of a mock cluster with two brokers, which share one topic `t` with two partitions and one consumer
+/// group.
 #[derive(Default)]
 struct World {
     logs: [Log; 2],
     leaders: [i32; 2],
     producer_ids: i64,
-    /// What goes wrong with the next produce requests, one each.
+    /// The faults to inject into the next produce requests, one per request.
     faults: Vec<Fault>,
     committed: BTreeMap<i32, i64>,
     generation: i32,
     must_rebalance: bool,
-    /// Commits and farewells that come while the coordinator changes.
+    /// The number of upcoming OffsetCommit and LeaveGroup requests that fail with `NOT_COORDINATOR`, as during
+    /// a coordinator change.
     lost_farewells: usize,
     left: bool,
 }
@@ -37,16 +39,16 @@ struct Log {
     start: i64,
     end: i64,
     batches: Vec<(i64, Bytes)>,
-    /// Producer id and next sequence.
+    /// The id of the last idempotent producer, and its next expected sequence number.
     producer: (i64, i32),
 }
 
 #[derive(Clone, Copy)]
 enum Fault {
     None,
-    /// Appended, and the connection breaks before the answer.
+    /// The broker appends the records, but the connection fails before the response.
     LostAnswer,
-    /// Another broker leads now.
+    /// Leadership of each partition moves to the other broker before the request is processed.
     Moved,
     Refused(ErrorCode),
 }
@@ -117,7 +119,7 @@ impl World {
                 ..Default::default()
             });
         }
-        assert!(!matches!(fault, Fault::LostAnswer), "the connection breaks, as the test asked");
+        assert!(!matches!(fault, Fault::LostAnswer), "injected connection failure");
         if request.acks == 0 {
             return None;
         }
@@ -248,7 +250,7 @@ fn world() -> (Arc<Mutex<World>>, Cluster<Town>) {
     let world = Arc::new(Mutex::new(World { leaders: [1, 2], ..World::default() }));
     let town = Town::build(2, ApiTable::served(), {
         let world = world.clone();
-        // A fault panics while it holds the lock.
+        // An injected fault panics while it holds the lock, so ignore poisoning.
         move |node_id, body| world.lock().unwrap_or_else(|e| e.into_inner()).serve(node_id, body)
     });
     (world, town.cluster("b1:9092"))
@@ -304,7 +306,7 @@ async fn what_is_sent_is_read_back_in_order_through_every_fault() {
         let partition = Some(PartitionIndex(number as i32 % 2));
         sent.push(producer.send("t", partition, value(number)).await.unwrap());
         if number % 10 == 0 {
-            // Now and then all is answered, so that not all leave at once.
+            // Flush periodically, so that the records are spread over several requests.
             producer.flush().await;
         }
     }
@@ -348,14 +350,14 @@ async fn a_batch_refused_for_good_is_told_and_the_next_goes_on() {
     look(&world, |world| world.faults = vec![Fault::Refused(ErrorCode::MessageTooLarge)]);
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
     let first = producer.send("t", Some(PartitionIndex(0)), value(0)).await.unwrap();
-    let SendError::Delivery(error) = first.delivered().await.unwrap_err() else { panic!("it was sent") };
+    let SendError::Delivery(error) = first.delivered().await.unwrap_err() else { panic!("expected a delivery error") };
     assert_eq!(
         (error.cause, error.may_be_appended),
         (FailureCause::Refused(ErrorCode::MessageTooLarge), false)
     );
     let second = producer.send("t", Some(PartitionIndex(0)), value(1)).await.unwrap();
     assert_eq!(second.delivered().await.unwrap().offset, Offset(0));
-    assert_eq!(look(&world, |world| world.producer_ids), 2, "a lost sequence needs a new identity");
+    assert_eq!(look(&world, |world| world.producer_ids), 2, "a sequence gap requires a new producer id");
 }
 
 #[tokio::test]
@@ -456,7 +458,7 @@ async fn a_group_member_joins_commits_and_rejoins() {
     consumer.close().await.unwrap();
     assert!(
         look(&world, |world| world.left && world.committed[&1] == 11),
-        "whoever coordinates the group then"
+        "close commits and leaves despite the coordinator change"
     );
 }
 
@@ -469,7 +471,7 @@ async fn a_partition_without_a_leader_holds_up_no_other() {
     look(&world, |world| world.leaders[1] = -1);
     cluster.forget("t");
     let mut sent = Vec::new();
-    // The second has no key, and so goes where somebody takes it.
+    // The second record has no key, so the producer picks a partition that has a leader.
     for (number, partition) in [(1, Some(PartitionIndex(1))), (2, None)] {
         sent.push(producer.send("t", partition, value(number)).await.unwrap());
     }
@@ -497,7 +499,8 @@ async fn a_partition_without_a_leader_holds_up_no_other() {
     assert_eq!(read[1..].iter().map(|record| record.offset.0).collect::<Vec<_>>(), [0, 1]);
 }
 
-/// A client may take time in proportion to the partitions, and so asks each leader once for all of them.
+/// To scale linearly with the partition count, the consumer sends each leader one request for all of its
+/// partitions.
 #[tokio::test]
 async fn offsets_of_many_partitions_are_asked_for_together() {
     let town = Town::build(2, ApiTable::served(), |_, body| match body {
@@ -527,7 +530,7 @@ async fn offsets_of_many_partitions_are_asked_for_together() {
     }
 }
 
-/// A topic whose leaders are looked for is asked about once, not for each batch that waits.
+/// While a topic has no leaders, the producer requests its metadata once per retry, not once per waiting batch.
 #[tokio::test]
 async fn leaders_of_many_partitions_are_asked_for_together() {
     let asked = Arc::new(Mutex::new(0));
@@ -562,6 +565,6 @@ async fn leaders_of_many_partitions_are_asked_for_together() {
         assert_eq!(record.delivered().await.unwrap().offset, Offset(0));
     }
     let asked = *asked.lock().unwrap();
-    assert!(asked < 10, "asked {asked} times");
-    assert_eq!(town.count(1, ApiKey::Produce), 1, "all leave in one request");
+    assert!(asked < 10, "{asked} metadata requests");
+    assert_eq!(town.count(1, ApiKey::Produce), 1, "all batches are sent in one request");
 }

@@ -1,4 +1,5 @@
-//! A server with a scripted service, on in-memory streams or real sockets, and a raw client.
+//! Shared test fixtures: a server with a scripted service, on in-memory streams or real sockets, and a raw
+//! Kafka protocol client.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -18,35 +19,38 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-/// The API the script speaks: its body begins with a verb.
+/// The API key of ordinary test requests. The first byte of the body is a command for the scripted service,
+/// such as `ECHO`.
 pub const SCRIPT: i16 = 3;
-/// As `SCRIPT`, with a flexible header from version 9 on.
+/// The highest supported version of `SCRIPT_API`. Its header is flexible from version 9.
 pub const VERSION_MAX: i16 = 12;
 
-/// An API whose requests hold back those of others.
+/// The key of Produce. In the scripted service, its requests block later requests of other APIs until they
+/// complete.
 pub const RUN: i16 = 0;
-/// An API whose requests hold back everybody.
+/// An API key whose requests block all later requests on the connection until they complete.
 pub const CHANGE: i16 = 19;
 
-/// Answers the body itself.
+/// Scripted service command: respond with the request body.
 pub const ECHO: u8 = b'e';
-/// Keeps the request until the test answers it.
+/// Scripted service command: leave the request pending until the test releases it.
 pub const HOLD: u8 = b'h';
-/// Answers every request that is kept, of whatever connection, and then itself.
+/// Scripted service command: respond to the held requests of all connections, and then to this request.
 pub const RELEASE: u8 = b'r';
-/// Takes the request and answers nothing.
+/// Scripted service command: complete the request without sending a response.
 pub const SILENT: u8 = b's';
-/// Closes the connection.
+/// Scripted service command: close the connection.
 pub const CLOSE: u8 = b'c';
-/// Answers with the number of bytes (u32) in the body, in memory.
+/// Scripted service command: respond with an in-memory part whose length is the u32 after the command byte.
 pub const BYTES: u8 = b'b';
-/// Answers with the number of bytes (u32) in the body, from a file part.
+/// Scripted service command: respond with a file part whose length is the u32 after the command byte.
 pub const FILE: u8 = b'f';
-/// Answers and mutes for the milliseconds (u32) in the body.
+/// Scripted service command: respond, and mute the connection for the milliseconds in the u32 after the command
+/// byte.
 pub const THROTTLE: u8 = b't';
-/// Answers, and has the connection pause for the milliseconds (u32) in the body.
+/// Scripted service command: respond, and pause reading for the milliseconds in the u32 after the command byte.
 pub const PAUSE: u8 = b'w';
-/// Panics.
+/// Scripted service command: panic in the request handler.
 pub const PANIC: u8 = b'p';
 
 pub fn table() -> ApiTable {
@@ -64,10 +68,10 @@ pub fn table() -> ApiTable {
     ])
 }
 
-/// A file whose byte at every position is known.
+/// A fake file part whose byte at each position is given by `pattern_at`.
 pub struct Pattern {
     pub len: u64,
-    /// What it can really give.
+    /// The number of bytes that reads can return. A value below `len` simulates a truncated file.
     pub real_len: u64,
 }
 
@@ -81,7 +85,7 @@ impl FilePart for Pattern {
     }
 
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
-        // Uneven pieces, as a real read may give.
+        // Return short reads, as a real file may.
         let n = buf.len().min(100_000).min((self.real_len - pos) as usize);
         for (i, byte) in buf[..n].iter_mut().enumerate() {
             *byte = pattern_at(pos + i as u64);
@@ -90,7 +94,7 @@ impl FilePart for Pattern {
     }
 }
 
-/// What the service saw.
+/// The requests and connection events that the scripted service has recorded.
 #[derive(Default)]
 pub struct Seen {
     pub batches: Vec<usize>,
@@ -100,6 +104,7 @@ pub struct Seen {
     pub disconnected: Vec<(ConnId, CloseReason)>,
 }
 
+/// A service that executes the command in the first byte of each request body, and records what it receives.
 #[derive(Default)]
 pub struct Script {
     pub seen: Mutex<Seen>,
@@ -145,13 +150,14 @@ impl Script {
                 let time = Duration::from_millis(u64::from(number()));
                 replies.reply(slot, Reply::new(answer(&header, b"")).throttled(time));
             }
-            Some(&PANIC) => panic!("as the test asked"),
+            Some(&PANIC) => panic!("injected panic"),
             _ => replies.reply(slot, Reply::close("malformed body")),
         }
     }
 }
 
-/// Leaves out so many bytes (u32) behind a verb and that number.
+/// A request filter that reads the u32 after the command byte, and discards that many of the following bytes.
+/// The flag is true once it has done so.
 struct LeaveOut(bool);
 
 impl Sift for LeaveOut {
@@ -205,7 +211,7 @@ impl Service for Script {
     }
 }
 
-/// A listener whose connections the test makes.
+/// A listener that accepts the in-memory streams that the test sends through a channel.
 pub struct Door(mpsc::UnboundedReceiver<(DuplexStream, SocketAddr)>);
 
 impl Listen for Door {
@@ -223,6 +229,7 @@ impl Listen for Door {
     }
 }
 
+/// A running server with a scripted service, to which tests connect raw clients.
 pub struct House {
     pub server: Server<Script>,
     pub script: Arc<Script>,
@@ -239,7 +246,7 @@ impl House {
         Self { server, script, door }
     }
 
-    /// A client whose socket buffers hold `capacity` bytes each way.
+    /// Connects an in-memory client whose stream buffers `capacity` bytes in each direction.
     pub fn connect(&self, capacity: usize) -> Raw<DuplexStream> {
         self.connect_from([10, 0, 0, 1], capacity)
     }
@@ -250,7 +257,7 @@ impl House {
         Raw { stream: near, correlation_id: 0 }
     }
 
-    /// Serves real sockets, too.
+    /// Additionally serves TCP connections on a free loopback port, and returns its address.
     pub async fn listen(&self) -> SocketAddr {
         let listener = TcpListen::bind(([127, 0, 0, 1], 0).into(), SocketOptions::default()).await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -259,23 +266,23 @@ impl House {
         addr
     }
 
-    /// Waits until the service saw what the test waits for.
+    /// Waits until the service's recorded events satisfy `condition`. Panics after 30 seconds.
     pub async fn until(&self, holds: impl Fn(&Seen) -> bool) {
         let wait = async {
             while !self.script.seen(|seen| holds(seen)) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(30), wait).await.expect("the service never saw it");
+        timeout(Duration::from_secs(30), wait).await.expect("timed out waiting for a service event");
     }
 
-    /// Waits for the first connection's end and says why it came.
+    /// Waits until a connection has closed, and returns the close reason of the first one.
     pub async fn first_close(&self) -> CloseReason {
         self.until(|seen| !seen.disconnected.is_empty()).await;
         self.script.seen(|seen| seen.disconnected[0].1.clone())
     }
 
-    /// Answers a held request by its place among the held.
+    /// Responds with `body` to the held request at `index`, counted in order of arrival.
     pub fn release(&self, index: usize, body: &[u8]) {
         let (queue, slot, header) = self.script.seen(|seen| {
             let (queue, slot, header, _) = &seen.held[index];
@@ -294,7 +301,7 @@ pub async fn dial(addr: SocketAddr) -> Raw<TcpStream> {
     Raw { stream: TcpStream::connect(addr).await.unwrap(), correlation_id: 0 }
 }
 
-/// A request frame with header version 1.
+/// Builds a request frame with header version 1.
 pub fn frame(api_key: i16, api_version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     frame.put_i32(8 + 2 + 4 + body.len() as i32);
@@ -307,7 +314,7 @@ pub fn frame(api_key: i16, api_version: i16, correlation_id: i32, body: &[u8]) -
     frame
 }
 
-/// A verb with its number.
+/// Builds a request body for the scripted service: a command byte followed by its u32 argument.
 pub fn verb(verb: u8, number: u32) -> Vec<u8> {
     [&[verb][..], &number.to_be_bytes()].concat()
 }
@@ -326,27 +333,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         self.stream.flush().await.unwrap();
     }
 
-    /// The next answer: correlation id and body.
+    /// Reads the next response, and returns its correlation id and body.
     pub async fn recv(&mut self) -> (i32, Vec<u8>) {
         timeout(Duration::from_secs(30), async {
-            let len = self.stream.read_i32().await.expect("an answer");
+            let len = self.stream.read_i32().await.expect("a response");
             let mut answer = vec![0; len as usize];
-            self.stream.read_exact(&mut answer).await.expect("a whole answer");
+            self.stream.read_exact(&mut answer).await.expect("a complete response");
             let body = answer.split_off(4);
             (i32::from_be_bytes(answer.try_into().unwrap()), body)
         })
         .await
-        .expect("no answer in time")
+        .expect("timed out waiting for a response")
     }
 
-    /// Reads to the end; the bytes that still came, if it ended.
+    /// Reads until the server closes the connection, and returns the remaining bytes. Panics after 30 seconds.
     pub async fn closed(&mut self) -> Vec<u8> {
         let mut rest = Vec::new();
         match timeout(Duration::from_secs(30), self.stream.read_to_end(&mut rest)).await {
             Ok(Ok(_)) => rest,
-            // A reset is an end, too.
+            // A reset also counts as a close.
             Ok(Err(_)) => rest,
-            Err(_) => panic!("the connection stays open"),
+            Err(_) => panic!("the connection was not closed"),
         }
     }
 }

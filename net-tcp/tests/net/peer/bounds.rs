@@ -1,4 +1,4 @@
-//! Nothing grows without end, and nobody waits for the dead.
+//! Tests that the peer transport bounds its queues and connections, and disconnects unresponsive peers.
 
 use super::common::{Caller, frame, pair, payload, plan};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ async fn a_peer_that_does_not_read_costs_its_bounds_and_then_its_connection() {
         tokio::task::yield_now().await;
     }
     one.counts_until("nobody waits for it", |counts| counts.links_open() == 0).await;
-    assert!(one.counts().frames_lost > 0, "what waited is gone with it");
+    assert!(one.counts().frames_lost > 0, "queued frames are lost with the connection");
     drop(caller);
 }
 

@@ -1,4 +1,4 @@
-//! A connection that says why it ends, and whose other side does not end it.
+//! Tests a link that has sent its close message to a peer that never closes the connection.
 
 use super::common::{Caller, plan};
 use highwater_client::TcpDial;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A socket that counts how often its owner looks for something to read.
+/// A socket that counts the calls to `poll_read`.
 struct Watched(TcpStream, Arc<AtomicUsize>);
 
 impl AsyncRead for Watched {
@@ -78,5 +78,5 @@ async fn a_farewell_that_nobody_answers_is_waited_for_at_rest() {
     assert_eq!(caller.notice().await, Some(Notice::Stopping));
     one.counts_until("it is given up", |counts| counts.links_open() == 0).await;
     let looked = looks.load(Ordering::Relaxed) - before;
-    assert!(looked < 50, "a task that waits runs when something comes, not {looked} times meanwhile");
+    assert!(looked < 50, "the lingering task polled its socket {looked} times");
 }

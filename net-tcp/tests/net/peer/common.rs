@@ -1,4 +1,5 @@
-//! Nodes with an open ear, a network in memory, and a caller that speaks byte by byte.
+//! Fixtures for the peer transport tests: nodes that record their events, an in-memory network, and a raw peer
+//! that sends arbitrary bytes.
 #![allow(unreachable_pub, missing_debug_implementations, reason = "a part of the test, not an interface")]
 
 use bytes::Bytes;
@@ -21,10 +22,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// Longer than anything takes here: a test that waits so long has failed.
+/// The timeout for every wait in these tests. It is long enough that reaching it means failure.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What a node heard.
+/// A frame or link event that the transport delivered to a test node's handler.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
     Frame(PeerIdentity, Class, Frame),
@@ -43,7 +44,7 @@ impl PeerHandler for Ear {
     }
 }
 
-/// A node: its transport, and what it heard.
+/// A node under test: a running peer transport, and a queue of the events that it has delivered.
 pub struct Node {
     pub id: BrokerId,
     pub identity: PeerIdentity,
@@ -51,11 +52,11 @@ pub struct Node {
     pub peers: Arc<dyn PeerTransport>,
     counters: Arc<PeerCounters>,
     heard: mpsc::UnboundedReceiver<Heard>,
-    /// Kept alive for the transport, which holds it weakly.
+    /// Keeps the handler alive, because the transport holds only a weak reference to it.
     _ear: Arc<Ear>,
 }
 
-/// How a node differs from the usual one.
+/// The identity and transport options with which a test node starts.
 #[derive(Clone)]
 pub struct NodePlan {
     pub id: i32,
@@ -83,7 +84,7 @@ impl NodePlan {
         }
     }
 
-    /// Starts on a free port of the loopback.
+    /// Starts the node on a free loopback port.
     pub async fn start(self) -> Node {
         self.start_at("127.0.0.1:0".parse().expect("an address")).await
     }
@@ -94,7 +95,7 @@ impl NodePlan {
         self.start_on(TcpDial::default(), listener, bound)
     }
 
-    /// Starts on a network of the caller's choice.
+    /// Starts the node with the given dialer and listener. `bound` is the listener's address.
     pub fn start_on<D: Dial, L: Listen>(self, dial: D, listener: L, bound: SocketAddr) -> Node {
         let (sender, heard) = mpsc::unbounded_channel();
         let ear = Arc::new(Ear(sender));
@@ -129,15 +130,15 @@ impl Node {
         self.peers.try_send(to.id, class, frame)
     }
 
-    /// The next thing heard.
+    /// Waits for the next frame or link event.
     pub async fn hears(&mut self) -> Heard {
         timeout(PATIENCE, self.heard.recv())
             .await
-            .expect("something is heard in time")
-            .expect("it has an ear")
+            .expect("an event arrives in time")
+            .expect("the recorder is alive")
     }
 
-    /// The next frame; links come and go meanwhile.
+    /// Waits for the next received frame, skipping link events.
     pub async fn hears_frame(&mut self) -> (PeerIdentity, Class, Frame) {
         loop {
             if let Heard::Frame(from, class, frame) = self.hears().await {
@@ -146,12 +147,12 @@ impl Node {
         }
     }
 
-    /// Waits until this was said of the way to `peer`.
+    /// Waits until the transport reports `event` for `peer`, skipping all other events.
     pub async fn hears_link(&mut self, peer: BrokerId, event: LinkEvent) {
         while self.hears().await != Heard::Link(peer, event) {}
     }
 
-    /// Forgets what was heard so far.
+    /// Discards all events recorded so far.
     pub fn forget(&mut self) {
         while self.heard.try_recv().is_ok() {}
     }
@@ -160,7 +161,7 @@ impl Node {
         self.counters.snapshot()
     }
 
-    /// Waits until the counters look so.
+    /// Waits until the transport's counters satisfy `condition`. Panics with `expectation` on timeout.
     pub async fn counts_until(&self, what: &str, holds: impl Fn(&PeerCountersSnapshot) -> bool) {
         let looking = async {
             while !holds(&self.counts()) {
@@ -173,7 +174,7 @@ impl Node {
     }
 }
 
-/// Two nodes that know each other and are connected both ways.
+/// Starts two nodes, and waits until each has dialed both of its connections to the other.
 pub async fn pair() -> (Node, Node) {
     let (mut one, mut two) = (plan(1).start().await, plan(2).start().await);
     one.knows(&two);
@@ -193,7 +194,7 @@ pub fn payload(parts: Vec<Bytes>) -> Frame {
     Frame::with_payload(FrameKind::ReplicaFetchReply, 3, &b"head"[..], parts)
 }
 
-/// A network in memory, by port. Streams carry 64 KiB at a time.
+/// An in-memory network whose listeners are addressed by port. Each stream buffers 64 KiB.
 #[derive(Clone, Default)]
 pub struct MemoryNet {
     silent: Arc<Mutex<BTreeSet<u16>>>,
@@ -206,7 +207,7 @@ pub struct MemoryListen {
 }
 
 impl MemoryNet {
-    /// From now on nothing answers at this port, not even a refusal.
+    /// Makes every later dial to `port` hang instead of failing, and returns the port's address.
     pub fn silence(&self, port: u16) -> PeerAddress {
         self.silent.lock().unwrap().insert(port);
         PeerAddress { host: address(port).ip().to_string(), port }
@@ -253,17 +254,18 @@ impl Listen for MemoryListen {
     }
 }
 
-/// A caller that says what the test wants, and nothing by itself.
+/// A fake peer on a plain TCP stream. It sends only the bytes that the test specifies, and no keep-alives.
 pub struct Caller {
     pub stream: TcpStream,
 }
 
 impl Caller {
     pub async fn connect(node: &Node) -> Self {
-        Self { stream: TcpStream::connect(node.socket()).await.expect("it listens") }
+        Self { stream: TcpStream::connect(node.socket()).await.expect("the node is listening") }
     }
 
-    /// Connects and says the hello of `plan`'s node; what is answered.
+    /// Connects to `node`, sends a hello with the identity in `config`, and returns the connection and the
+    /// reply.
     pub async fn hello(node: &Node, plan: &NodePlan, class: Class) -> (Self, HelloAnswer) {
         let cluster_id = plan.cluster_id.map(str::to_owned);
         let hello = LocalPeer { identity: plan.identity(), cluster_id, address: None }.hello(node.id, class);
@@ -278,21 +280,21 @@ impl Caller {
     }
 
     pub async fn say(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).await.expect("it listens");
+        self.stream.write_all(bytes).await.expect("the connection is open");
     }
 
     async fn answer(&mut self) -> HelloAnswer {
         let mut bytes = Vec::new();
         loop {
-            if let Some((answer, ..)) = HelloAnswer::decode(&bytes).expect("an answer") {
+            if let Some((answer, ..)) = HelloAnswer::decode(&bytes).expect("a valid hello reply") {
                 return answer;
             }
-            let byte = timeout(PATIENCE, self.stream.read_u8()).await.expect("an answer in time");
-            bytes.push(byte.expect("an answer before the end"));
+            let byte = timeout(PATIENCE, self.stream.read_u8()).await.expect("a hello reply in time");
+            bytes.push(byte.expect("a hello reply before the connection closes"));
         }
     }
 
-    /// The next frame, the notices of a link included; `None` at the end of the connection.
+    /// Reads the next frame, including link messages. Returns `None` when the connection ends.
     pub async fn frame(&mut self) -> Option<Frame> {
         let length = timeout(PATIENCE, self.stream.read_u32()).await.expect("a frame in time").ok()?;
         let mut bytes = vec![0; length as usize];
@@ -300,25 +302,25 @@ impl Caller {
         Some(Format::V1.decode(bytes.into()).expect("a frame"))
     }
 
-    /// The next notice that is no keep-alive; `None` at the end of the connection.
+    /// Reads the next link message other than a keep-alive. Returns `None` when the connection ends.
     pub async fn notice(&mut self) -> Option<Notice> {
         loop {
-            let notice = Notice::decode(&self.frame().await?).expect("a notice").expect("of this release");
+            let notice = Notice::decode(&self.frame().await?).expect("a link message").expect("a message type known to this release");
             if notice != Notice::KeepAlive {
                 return Some(notice);
             }
         }
     }
 
-    /// Reads on until the other side closes.
+    /// Reads and discards bytes until the node closes the connection.
     pub async fn is_closed(&mut self) {
         let mut rest = Vec::new();
-        // A reset is an end, too.
-        let _ = timeout(PATIENCE, self.stream.read_to_end(&mut rest)).await.expect("the end in time");
+        // A reset also counts as a close.
+        let _ = timeout(PATIENCE, self.stream.read_to_end(&mut rest)).await.expect("the connection closes in time");
     }
 }
 
-/// A frame's bytes without its length.
+/// Returns the encoding of a frame without its length prefix.
 pub fn content(frame: &Frame) -> Bytes {
     Format::V1.encode(frame).slice(FRAME_LENGTH_BYTES..)
 }

@@ -1,4 +1,4 @@
-//! Callers that are no node, or one that has gone mad. Nothing they do harms the others.
+//! Tests that misbehaving peers, and clients of other protocols, cannot affect a node's other peer connections.
 
 use super::common::{Caller, content, frame, pair, plan};
 use bytes::Bytes;
@@ -8,12 +8,13 @@ use highwater_net_tcp::peer::PeerOptions;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-/// What a node that was accepted sends, and what it hears back.
+/// Completes a handshake with a new node and sends it `bytes`. Asserts that the node closes the link for a
+/// corrupt frame, and returns the link message that it sent.
 async fn says(class: Class, bytes: &[u8]) -> Option<Notice> {
     let one = plan(1).start().await;
     let (mut caller, answer) = Caller::hello(&one, &plan(2), class).await;
     assert!(matches!(answer, HelloAnswer::Accepted { .. }));
-    // The node may have closed before all is said.
+    // The node may close the connection before all bytes are sent.
     let _ = caller.stream.write_all(bytes).await;
     let notice = caller.notice().await;
     one.counts_until("it is closed", |counts| counts.links_open() == 0).await;
@@ -27,8 +28,8 @@ async fn a_peer_that_sends_no_frames_is_told_and_closed() {
     let long = i32::try_from(Class::Control.frame_bytes_max() + 1).expect("far below 2 GiB");
     assert_eq!(says(Class::Control, &long.to_be_bytes()).await, malformed, "longer than its class allows");
     assert_eq!(says(Class::Bulk, &(-1i32).to_be_bytes()).await, malformed, "a negative length");
-    assert_eq!(says(Class::Bulk, &[0, 0, 0, 2, 1, 0]).await, malformed, "cut short");
-    assert_eq!(says(Class::Control, b"\0\0\0\x08\xc8\0\0\0\0\0\0\0").await, malformed, "a kind of nobody");
+    assert_eq!(says(Class::Bulk, &[0, 0, 0, 2, 1, 0]).await, malformed, "truncated");
+    assert_eq!(says(Class::Control, b"\0\0\0\x08\xc8\0\0\0\0\0\0\0").await, malformed, "an unknown frame kind");
     let mut damaged = Format::V1.encode(&frame("hello")).to_vec();
     damaged[11] ^= 1;
     assert_eq!(says(Class::Bulk, &damaged).await, malformed, "lengths that do not add up");
@@ -42,7 +43,7 @@ async fn the_longest_frame_of_a_class_is_taken_and_one_byte_more_is_not_sent() {
     let most = Class::Control.frame_bytes_max() - around;
     let too_large = one.send(&two, Class::Control, part(most + 1));
     assert_eq!(too_large, Err(highwater_core::transport::SendError::TooLarge));
-    one.send(&two, Class::Control, part(most)).expect("it is just within");
+    one.send(&two, Class::Control, part(most)).expect("the frame is exactly at the limit");
     assert_eq!(two.hears_frame().await.2.payload[0].len(), most);
 }
 
@@ -70,7 +71,7 @@ async fn silent_callers_do_not_keep_peers_out() {
     for caller in &mut silent {
         caller.is_closed().await;
     }
-    assert_eq!(one.counts().hellos_refused, 2, "two kept their place, and wasted it");
+    assert_eq!(one.counts().hellos_refused, 2, "the two connections that were not evicted timed out");
     let two = plan(2).start().await;
     two.knows(&one);
     one.counts_until("a peer comes in", |counts| counts.links_open() == 2).await;

@@ -1,4 +1,4 @@
-//! Who may speak to whom: clusters, ids, directories, formats.
+//! Tests the handshake's checks of cluster ids, node ids, directory ids and frame formats.
 
 use super::common::{Caller, NodePlan, frame, pair, plan};
 use highwater_core::ids::BrokerId;
@@ -47,8 +47,9 @@ async fn an_id_belongs_to_the_directory_that_is_alive() {
     let in_use = HandshakeRefusal::IdInUse { id: two.id, directory_id: two.identity.directory_id };
     assert_eq!(answer, HelloAnswer::Refused(in_use));
     caller.is_closed().await;
-    assert_eq!(one.counts().links_open(), 4, "and the node that has it goes on");
-    // The disk of node 2 is replaced: the old process ends, and one with a blank directory takes its id.
+    assert_eq!(one.counts().links_open(), 4, "the node that owns the id stays connected");
+    // Simulate a disk replacement on node 2: the old process exits, and a process with an empty directory
+    // reuses its id.
     drop(two);
     one.counts_until("the old one is gone", |counts| counts.links_open() == 0).await;
     let (_caller, answer) = Caller::hello(&one, &copy, Class::Control).await;
@@ -88,7 +89,7 @@ async fn the_next_life_of_a_node_takes_the_place_of_the_one_before() {
     assert_eq!(new.frame().await, Some(frame("to the living")));
 }
 
-/// The hello of a release after this one.
+/// Builds a hello from node 2 that offers `formats`, as a newer release would.
 fn hello_of(formats: FormatRange, to: BrokerId) -> Hello {
     let identity = PeerIdentity { id: BrokerId(2), incarnation: [1; 16], directory_id: [2; 16] };
     let local = LocalPeer { identity, cluster_id: Some("cluster".to_owned()), address: None };
@@ -112,21 +113,21 @@ async fn a_release_without_a_common_format_is_refused_with_those_that_would_do()
     caller.is_closed().await;
 }
 
-/// What a caller does with an answer that it does not like: the other side hears of it.
+/// When the dialing node rejects the hello reply, it sends the reason to the node that accepted the connection.
 #[tokio::test]
 async fn who_accepted_is_told_why_the_caller_does_not() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("it is bound").port();
     let one = plan(1).start().await;
     one.peers.set_address(BrokerId(2), Some(PeerAddress { host: "127.0.0.1".to_owned(), port }));
-    let (mut stream, _) = listener.accept().await.expect("node 1 calls");
+    let (mut stream, _) = listener.accept().await.expect("node 1 dials");
     let mut bytes = Vec::new();
     while Hello::decode(&bytes).expect("a hello").is_none() {
         bytes.push(stream.read_u8().await.expect("a hello"));
     }
     let from = PeerIdentity { id: BrokerId(9), incarnation: [1; 16], directory_id: [9; 16] };
     let answer = HelloAnswer::Accepted { format: 1, cluster_id: None, from };
-    stream.write_all(&answer.encode([])).await.expect("node 1 waits for it");
+    stream.write_all(&answer.encode([])).await.expect("node 1 waits for the reply");
     let mut caller = Caller { stream };
     assert_eq!(caller.notice().await, Some(Notice::Refused(HandshakeRefusal::WrongNode { id: BrokerId(9) })));
     caller.is_closed().await;

@@ -1,4 +1,5 @@
-//! Nodes that find, lose and find each other again.
+//! Tests that nodes connect, exchange frames, detect disconnects, and reconnect after restarts and address
+//! changes.
 
 use super::common::{Heard, MemoryNet, Node, frame, pair, payload, plan};
 use bytes::Bytes;
@@ -21,7 +22,7 @@ async fn frames_of_a_class_stay_in_order_and_share_flushes() {
     let (one, mut two) = pair().await;
     let before = one.counts().flushes;
     for number in 0..3000 {
-        one.send(&two, Class::Control, frame(&number.to_string())).expect("the queue is longer than that");
+        one.send(&two, Class::Control, frame(&number.to_string())).expect("the queue has capacity");
     }
     for number in 0..3000 {
         assert_eq!(two.hears_frame().await.2, frame(&number.to_string()));
@@ -35,8 +36,8 @@ async fn both_directions_are_busy_at_once() {
     let (mut one, mut two) = pair().await;
     for number in 0..40u8 {
         let parts = || vec![Bytes::from(vec![number; 300_000])];
-        one.send(&two, Class::Bulk, payload(parts())).expect("12 MB wait at most");
-        two.send(&one, Class::Bulk, payload(parts())).expect("12 MB wait at most");
+        one.send(&two, Class::Bulk, payload(parts())).expect("at most 12 MB are queued");
+        two.send(&one, Class::Bulk, payload(parts())).expect("at most 12 MB are queued");
     }
     for number in 0..40u8 {
         for node in [&mut one, &mut two] {
@@ -53,8 +54,8 @@ async fn a_node_that_nobody_knows_is_answered_on_its_own_connection() {
     one.knows(&two);
     two.hears_link(one.id, LinkEvent::Up).await;
     two.hears_link(one.id, LinkEvent::Up).await;
-    two.send(&one, Class::Control, frame("welcome")).expect("it has called");
-    two.send(&one, Class::Bulk, payload(Vec::new())).expect("twice");
+    two.send(&one, Class::Control, frame("welcome")).expect("the peer's control connection was accepted");
+    two.send(&one, Class::Bulk, payload(Vec::new())).expect("the peer's bulk connection was accepted");
     let heard = [one.hears_frame().await.1, one.hears_frame().await.1];
     assert!(heard.contains(&Class::Control) && heard.contains(&Class::Bulk));
     assert_eq!(two.counts().links_dialed, 0);
@@ -64,7 +65,7 @@ async fn a_node_that_nobody_knows_is_answered_on_its_own_connection() {
 async fn what_is_sent_while_a_connection_is_made_waits_for_it() {
     let (one, mut two) = (plan(1).start().await, plan(2).start().await);
     one.knows(&two);
-    // The attempt begins on its own task.
+    // The dial attempt starts on a separate task.
     while one.send(&two, Class::Control, frame("first")) == Err(SendError::NotConnected) {
         tokio::task::yield_now().await;
     }
@@ -81,11 +82,11 @@ async fn a_process_that_dies_shows_as_a_reset_and_then_as_refused() {
     one.knows(&two);
     two.knows(&one);
     one.counts_until("all stand", |counts| counts.links_open() == 4).await;
-    // With its tasks gone before it can say anything.
+    // Simulate a crash: the tasks are dropped before they can send a stop message.
     process.shutdown_background();
     one.hears_link(id, LinkEvent::Reset).await;
     one.hears_link(id, LinkEvent::Refused).await;
-    // It comes back: the same node and disk, another process.
+    // Restart the node with the same id and directory, as a new incarnation.
     let again = super::common::NodePlan { incarnation: 2, ..plan(2) };
     let mut two = again.start_at(address).await;
     one.hears_link(id, LinkEvent::Up).await;
@@ -105,7 +106,8 @@ async fn a_node_moves() {
     assert_eq!(two.hears_frame().await.2, payload(Vec::new()));
 }
 
-/// Two nodes whose attempts last for ever where nothing answers; the first takes such an address for the second's.
+/// Starts two nodes whose connect timeout is one hour. The first node is given a blackholed address for the
+/// second, so its dial attempts hang.
 fn misled_pair(net: &MemoryNet) -> (Node, Node) {
     let start = |id: i32| {
         let (listener, bound) = net.listen(9000 + id as u16);
@@ -123,7 +125,7 @@ async fn a_silent_address_is_given_up_as_soon_as_there_is_another() {
     let net = MemoryNet::default();
     let (mut one, mut two) = misled_pair(&net);
     while one.send(&two, Class::Control, frame("lost")) != Ok(()) {
-        tokio::task::yield_now().await; // until the attempt has begun
+        tokio::task::yield_now().await; // Wait for the dial attempt.
     }
     one.knows(&two);
     one.hears_link(two.id, LinkEvent::Up).await;
@@ -144,7 +146,7 @@ async fn a_node_that_calls_from_elsewhere_is_called_there() {
         assert_eq!(two.hears_frame().await.2, frame("there you are"));
     }
     one.hears_link(two.id, LinkEvent::Up).await;
-    assert_eq!(one.counts().links_dialed, 2, "at its new place, each class once");
+    assert_eq!(one.counts().links_dialed, 2, "each class is dialed once at the new address");
 }
 
 #[tokio::test]
@@ -156,7 +158,7 @@ async fn a_peer_that_is_gone_for_good_is_not_called_again() {
     two.counts_until("all are closed", |counts| counts.links_open() == 0).await;
     assert_eq!(one.send(&two, Class::Control, frame("?")), Err(SendError::UnknownPeer));
     let dialed = one.counts().links_dialed;
-    assert_eq!(dialed, 2, "and not since");
+    assert_eq!(dialed, 2, "no dial after the removal");
 }
 
 #[tokio::test]
@@ -164,7 +166,7 @@ async fn a_node_speaks_to_itself() {
     let mut one = plan(1).start().await;
     one.peers.set_address(one.id, Some(one.address.clone()));
     for number in 0..100 {
-        one.peers.try_send(one.id, Class::Control, frame(&number.to_string())).expect("it is there");
+        one.peers.try_send(one.id, Class::Control, frame(&number.to_string())).expect("the loopback queue is open");
     }
     for number in 0..100 {
         assert_eq!(one.hears_frame().await, (one.identity, Class::Control, frame(&number.to_string())));
@@ -197,7 +199,7 @@ async fn the_same_over_streams_in_memory() {
     two.knows(&one);
     one.hears_link(BrokerId(2), LinkEvent::Up).await;
     two.counts_until("all stand", |counts| counts.links_open() == 4).await;
-    // Larger than the stream takes at once.
+    // Larger than the stream's buffer.
     let parts = vec![Bytes::from(vec![1; 200_000]), Bytes::from(vec![2; 3])];
     one.send(&two, Class::Bulk, payload(parts.clone())).expect("they are connected");
     assert_eq!(two.hears_frame().await, (one.identity, Class::Bulk, payload(parts)));
@@ -228,17 +230,17 @@ async fn a_node_that_is_not_where_it_was_last_said_to_be_is_looked_for_where_it_
     let (two, three) = (plan(2).start().await, plan(3).start().await);
     let nobody = plan(9).start().await.address;
     one.knows(&two);
-    // Newer, and wrong: nobody listens at the first, another node at the second.
+    // Set two newer but wrong addresses: nothing listens at the first, and another node listens at the second.
     one.peers.set_address(two.id, Some(nobody));
     one.peers.set_address(two.id, Some(three.address.clone()));
     one.hears_link(two.id, LinkEvent::Up).await;
     one.counts_until("both stand", |counts| counts.links_open() == 2).await;
-    // It is reached, so that hearing the same again changes nothing.
+    // The peer is connected, so setting a known address again changes nothing.
     one.peers.set_address(two.id, Some(three.address.clone()));
     one.send(&two, Class::Control, frame("found")).expect("they are connected");
     assert_eq!(one.counts().links_ended, 0);
     let told = one.peers.try_send(three.id, Class::Control, frame("?"));
-    assert_eq!(told, Err(SendError::UnknownPeer), "whoever was there is not taken for it");
+    assert_eq!(told, Err(SendError::UnknownPeer), "the node at the wrong address is not registered as a peer");
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! Nodes that talk to each other, over real loopback sockets and over streams in memory; and what they do with
-//! others that do not keep to the rules.
+//! Tests of the peer transport over loopback sockets and in-memory streams, including its handling of
+//! misbehaving peers.
 #![cfg(not(madsim))]
 
 mod bounds;
