@@ -1,6 +1,7 @@
-//! A running broker: a node with a server in front of it.
+//! A running broker: a [`Node`] together with the network server that accepts its client connections.
 //!
-//! The same for a process and for the simulator; only disk, listeners and threads differ.
+//! The `highwater` program and the simulator start a broker in the same way. Only the disk, the listeners and
+//! the threads differ.
 
 use crate::api::NodeService;
 use crate::lingering::linger;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A node that serves clients.
+/// A running node together with the server that accepts its client connections.
 #[derive(Debug)]
 pub struct Broker {
     node: Arc<Node>,
@@ -22,7 +23,7 @@ pub struct Broker {
     following_settings: tokio::task::JoinHandle<()>,
 }
 
-/// What the machine leaves for connections, whatever the settings say.
+/// Limits that the host machine imposes on connections, regardless of the broker's settings.
 #[derive(Clone, Copy)]
 struct Room {
     connections_max: usize,
@@ -30,7 +31,7 @@ struct Room {
 }
 
 impl Broker {
-    /// Starts the node and lets clients in on these listeners, each with its name.
+    /// Starts the node and accepts clients on `listeners`. Each listener is paired with its name.
     pub fn start<L: Listen>(
         config: NodeSetup,
         platform: Platform,
@@ -39,7 +40,7 @@ impl Broker {
         Self::start_on(Runtime::real(), config, platform, listeners)
     }
 
-    /// As [`Broker::start`], with a clock and workers of the caller's choice.
+    /// Like [`Broker::start`], but uses the clock and workers of `runtime`.
     pub fn start_on<L: Listen>(
         runtime: Runtime,
         config: NodeSetup,
@@ -49,7 +50,7 @@ impl Broker {
         Self::start_with(runtime, config, platform, Outside::default(), listeners)
     }
 
-    /// As [`Broker::start_on`], with ways to an object store and to other clusters.
+    /// Like [`Broker::start_on`], but also takes the connectors for an object store and for other clusters.
     #[doc(hidden)]
     pub fn start_with<L: Listen>(
         runtime: Runtime,
@@ -75,27 +76,30 @@ impl Broker {
         Ok(Self { node, server, accepting, following_settings })
     }
 
-    /// Lets clients in on another listener.
+    /// Starts accepting clients on an additional listener.
     pub fn also_serve<L: Listen>(&mut self, name: &str, listener: L) {
         let (server, name) = (self.server.clone(), name.to_owned());
         self.accepting.push(tokio::spawn(async move { server.serve(&name, listener).await }));
     }
 
-    /// The node.
+    /// Returns the broker's node.
     pub const fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
-    /// The server.
+    /// Returns the network server that handles the client connections.
     pub const fn server(&self) -> &Server<NodeService> {
         &self.server
     }
 
-    /// The orderly end: others lead what this broker led, clients get the answers they wait for, everything is flushed, the directory is marked clean.
+    /// Shuts the broker down cleanly. Transfers partition leadership to other brokers, sends the pending
+    /// responses, flushes all logs and marks the data directory as cleanly closed.
     pub async fn shutdown(self) -> Result<(), LogError> {
-        // Backup, hand-over and wait together stay below the 10 seconds after which Docker kills a container, as a rule.
+        // The backup, the leadership transfer and the lingering together normally take less than the 10 seconds
+        // after which Docker kills a container.
         let deadline = self.node.clock().mono() + HAND_OVER_TIME_MAX;
-        // A leader must upload before it hands over. The only node goes on leading, and so can wait for its last client.
+        // A leader must upload before it transfers leadership. A single node remains the leader, so it can back
+        // up after its last client has disconnected.
         let hands_over = self.node.membership().hands_over();
         if hands_over {
             self.node.backups().back_up_before_stop().await;
@@ -107,7 +111,7 @@ impl Broker {
         self.following_settings.abort();
         self.server.shutdown(DRAIN_TIME_MAX).await;
         for accepting in self.accepting {
-            // It has ended, or panicked and said so.
+            // An error means that the task panicked, and the panic has already been reported.
             let _ = accepting.await;
         }
         if !hands_over {
@@ -119,7 +123,7 @@ impl Broker {
     }
 }
 
-/// Puts limits in force that are changed while the broker runs (KIP-226).
+/// Applies the connection limits to `server` whenever the broker's settings change at runtime (KIP-226).
 async fn follow_settings(
     mut settings: watch::Receiver<Arc<BrokerConfig>>,
     room: Room,
@@ -131,7 +135,8 @@ async fn follow_settings(
     }
 }
 
-/// What a slow disk owes is waited for; a log of which it still owes something afterwards is not closed in order.
+/// Waits up to `DRAIN_TIME_MAX` for outstanding flushes of a slow disk. A log that still has a flush
+/// outstanding afterwards is not closed cleanly.
 async fn wait_for_disk(node: &Node) {
     let until = node.clock().mono() + DRAIN_TIME_MAX;
     while !node.shell().flusher.is_settled() && node.clock().mono() < until {
@@ -139,7 +144,7 @@ async fn wait_for_disk(node: &Node) {
     }
 }
 
-/// The limits of connections: the settings, within the room that there is.
+/// Computes the server's connection limits from the broker's settings, capped by the host's `capacity`.
 fn limits(config: &BrokerConfig, room: Room) -> Limits {
     let size = |value: i32| usize::try_from(value).unwrap_or(0);
     let listeners = config.listener_limits.iter().map(|(name, own)| {

@@ -1,8 +1,9 @@
-//! The broker: request handlers, cells, storage and replication. A process and the simulator run the same code.
+//! The broker: request handlers, cells, storage and replication. The `highwater` program and the full-node
+//! simulator run the same code.
 //!
-//! **This crate is internal.** `docs/stability.md` offers only what starts a [`broker::Broker`]. Its other items are public
-//! only so that Highwater's crates can reach each other, and they change without notice. So rustdoc hides them, unless
-//! `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** `docs/stability.md` covers only the items needed to start a [`broker::Broker`].
+//! All other items are public only so that Highwater's own crates can use them, and they change without notice.
+//! rustdoc hides them unless `RUSTDOCFLAGS` contains `--cfg internal_docs`.
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod api;

@@ -1,8 +1,10 @@
-//! Keeps a stopping broker's connections open until librdkafka's consumers have had time to reach another broker.
+//! Keeps a stopping broker's connections open until librdkafka consumers have had time to connect to another
+//! broker.
 //!
-//! When librdkafka 2.10 or later has no connection left, it drops all brokers and bootstraps again. If a partition has just changed its leader, that
-//! can deadlock the consumer for good (librdkafka#5476). A rolling restart causes both at once: the leaders move, and the broker that
-//! stops has the client's last connection.
+//! When librdkafka 2.10 or later loses its last connection, it drops all known brokers and bootstraps again. If
+//! a partition has just changed its leader, this can deadlock the consumer permanently (librdkafka#5476). A
+//! rolling restart causes both conditions at once: leadership moves, and the stopping broker holds the client's
+//! last connection.
 
 use crate::requests::presence::Presence;
 use crate::runtime::clock::Clock;
@@ -10,13 +12,16 @@ use crate::view::View;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// For a consumer to learn of the new leaders, connect and log in.
+/// The time allowed for a consumer to discover the new leaders, connect and authenticate.
 const CONNECTING: Duration = Duration::from_secs(2);
-/// How long librdkafka may leave a broker alone after it has failed to connect (`reconnect.backoff.max.ms`).
+/// The longest time that librdkafka waits before it retries a broker after a failed connection attempt
+/// (`reconnect.backoff.max.ms`).
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits after the hand-over, but not beyond `deadline`.
+/// Delays shutdown after the leadership transfer, so that connected librdkafka consumers can reach another
+/// broker. Returns at `deadline` at the latest, and early if there is no such consumer or no other active
+/// broker.
 pub(crate) async fn linger(view: &View, presence: &Presence, clock: &Clock, deadline: Instant) {
     let is_needed = || {
         let has_other_broker = view.image().brokers().any(|(id, it)| id != view.id() && it.is_active());
@@ -28,14 +33,15 @@ pub(crate) async fn linger(view: &View, presence: &Presence, clock: &Clock, dead
     }
     tracing::info!(
         ms = end.since(now).as_millis(),
-        "the leaders are handed over; the node waits for consumers of librdkafka to connect to other brokers"
+        "leadership is transferred; the node waits for consumers of librdkafka to connect to other brokers"
     );
     while clock.mono() < end && is_needed() {
         clock.sleep(LOOK_INTERVAL).await;
     }
 }
 
-/// When a consumer has surely reached another broker.
+/// Returns the time by which a consumer should have connected to another broker. `latest_return` is when a
+/// broker last became active again, since the consumer may still be backing off from that broker.
 fn end(now: Instant, latest_return: Option<Instant>) -> Instant {
     let is_reachable_at = latest_return.map_or(now, |returned| now.max(returned + BACKOFF_MAX));
     is_reachable_at + CONNECTING

@@ -1,7 +1,9 @@
-//! A node: everything that one broker process (or one simulated one) owns, from its data directory to its sessions.
+//! The [`Node`], which owns all state of one broker process (real or simulated), from the data directory to the
+//! fetch sessions.
 //!
-//! Starting goes in this order: the data directory (which takes the lock and drops the clean-shutdown marker), the
-//! metadata log, this broker's registration, the partitions, the workers. Only then are clients let in.
+//! Startup proceeds in this order: the data directory (which acquires the lock and removes the clean-shutdown
+//! marker), the metadata log, this broker's registration, the partitions, and the workers. Clients are accepted
+//! only after that.
 
 pub use crate::start::setup::{NodeSetup, OpenMetaStore, Outside, Platform, StartError};
 
@@ -59,7 +61,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// One broker.
+/// The state and components of one broker process: data directory, metadata, replicas, controller and
+/// background workers.
 pub struct Node {
     me: Weak<Node>,
     config: NodeSetup,
@@ -70,7 +73,8 @@ pub struct Node {
     replicas: Arc<LocalReplicas>,
     disk_watch: Arc<DiskWatch>,
     replication: Arc<Replication>,
-    /// The metadata below this offset are carried out: replicas are here and have their roles. The image is ahead.
+    /// The offset below which the metadata has been fully applied: local replicas exist and have their roles.
+    /// The published image can be ahead of this offset.
     applied: watch::Sender<Offset>,
     controller: Arc<ControllerCell>,
     membership: Arc<Membership>,
@@ -89,11 +93,12 @@ pub struct Node {
     counters: Arc<Counters>,
     request_latencies: RequestLatencies,
     disk_meter: Arc<DiskMeter>,
-    /// For tasks of handlers: a forwarded request may be served on a thread that has no runtime.
+    /// The runtime on which request handlers spawn tasks. A forwarded request may be served on a thread that
+    /// has no runtime of its own.
     runtime: tokio::runtime::Handle,
     random: AtomicU64,
     workers: Mutex<Vec<Running>>,
-    /// Why the node must end, once something says so.
+    /// The reason why the node must stop, or `None` if no fatal error has occurred.
     halted: watch::Sender<Option<String>>,
     timers_tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
     store_tasks: Arc<StoreTasks>,
@@ -107,12 +112,13 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Opens the data directory and everything in it, registers the broker and starts its workers. Blocks.
+    /// Opens the data directory and its logs, registers the broker and starts the workers. Blocks the calling
+    /// thread.
     pub fn start(config: NodeSetup, platform: Platform) -> Result<Arc<Self>, StartError> {
         Self::start_on(Runtime::real(), config, platform)
     }
 
-    /// As [`Node::start`], with a clock and workers of the caller's choice.
+    /// Like [`Node::start`], but uses the clock and workers of `runtime`.
     pub fn start_on(
         runtime: Runtime,
         config: NodeSetup,
@@ -121,14 +127,14 @@ impl Node {
         Self::start_with(runtime, config, platform, Outside::default())
     }
 
-    /// As [`Node::start_on`], with ways to an object store and to other clusters.
+    /// Like [`Node::start_on`], but also takes the connectors for an object store and for other clusters.
     pub(crate) fn start_with(
         runtime: Runtime,
         config: NodeSetup,
         mut platform: Platform,
         outside: Outside,
     ) -> Result<Arc<Self>, StartError> {
-        // Time that a test skips is not the disk's.
+        // Use the steady clock, so that time skipped by a test does not count as disk latency.
         let disk_meter = DiskMeter::new(&runtime.clock.steady());
         platform.disk = disk_meter.around(platform.disk);
         let (disk, control) = (platform.disk.clone(), platform.control.clone());
@@ -154,7 +160,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Gives each part what it works with. Nothing happens yet.
+    /// Constructs the node's components and connects them to each other. Starts no worker or task.
     fn build(
         foundation: Foundation,
         disk: Arc<dyn Disk>,
@@ -283,8 +289,11 @@ impl Node {
         })
     }
 
-    /// Asks where the quorum is: at once if this node knows nobody of it, else if nobody is found where the metadata and the
-    /// configuration say, for all of them may have moved.
+    /// Queries the bootstrap servers for the metadata quorum if no active controller is known.
+    ///
+    /// With `is_urgent` (the node knows no voter), the query starts immediately. Otherwise it starts after
+    /// [`QUORUM_DISCOVERY_TIMEOUT`], because all voters may have moved from the addresses in the metadata and
+    /// the configuration.
     fn ask_bootstrap_servers(&self, control: &tokio::runtime::Handle, is_urgent: bool) {
         let servers = self.config.bootstrap_servers.clone();
         if servers.is_empty() || (!is_urgent && self.controller.is_active()) {
@@ -299,14 +308,15 @@ impl Node {
                 return;
             }
             for server in servers {
-                tracing::info!("no controller of the cluster is found: asking at {server}");
+                tracing::info!("no active controller found: asking at {server}");
                 node.shell.peers.find(server);
             }
         });
         self.timers_tasks.lock().push(asking);
     }
 
-    /// Also without a store: a tiered topic needs its uploader to delete records.
+    /// Starts the uploader for tiered storage. It runs even if no object store is configured, because a tiered
+    /// topic needs the uploader to delete records.
     fn start_uploads(&self) {
         let shell = &self.shell;
         let uploads =
@@ -363,216 +373,228 @@ impl Node {
         self.timers_tasks.lock().extend(tasks);
     }
 
-    /// Backups that somebody waits for.
+    /// Returns the component that serves on-demand backup requests.
     pub(crate) const fn backups(&self) -> &Arc<Orders> {
         &self.backups
     }
 
-    /// What it knows now, for whoever needs no more of it.
+    /// Returns the node's current metadata, settings and partitions, for components that do not need the entire
+    /// node.
     pub const fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// This broker's id.
+    /// Returns this node's id.
     pub const fn id(&self) -> BrokerId {
         self.config.node_id
     }
 
-    /// What it is to its cluster.
+    /// Returns the node's roles in the cluster: broker, controller or both.
     pub const fn roles(&self) -> Roles {
         self.config.roles
     }
 
-    /// This process as a member of the cluster.
+    /// Returns this process's registration with the active controller.
     pub const fn membership(&self) -> &Arc<Membership> {
         &self.membership
     }
 
-    /// What file, environment and command line say.
+    /// Returns the static settings, which come from the configuration file, the environment and the command
+    /// line.
     pub const fn fixed(&self) -> &ConfigMap {
         &self.config.fixed
     }
 
-    /// The node's clocks.
+    /// Returns the node's monotonic and wall clock.
     pub fn clock(&self) -> &Clock {
         &self.shell.clock
     }
 
-    /// The node's deadlines.
+    /// Returns the node's timer queue.
     pub fn timers(&self) -> &Timers {
         &self.shell.timers
     }
 
-    /// How other nodes reach it.
+    /// Returns the address at which other nodes connect to this node, if it has one.
     pub const fn peer_address(&self) -> Option<&PeerAddress> {
         self.config.peer_address.as_ref()
     }
 
-    /// The way to other nodes.
+    /// Returns the connections to the other nodes of the cluster.
     pub fn peers(&self) -> &Arc<Peers> {
         &self.shell.peers
     }
 
-    /// Copying from leaders, and serving followers.
+    /// Returns the replication component, which fetches from leaders and serves followers.
     pub const fn replication(&self) -> &Arc<Replication> {
         &self.replication
     }
 
-    /// Jobs that may block.
+    /// Returns the queue for background jobs that may block.
     pub fn jobs(&self) -> &Jobs {
         &self.shell.jobs
     }
 
-    /// Runs a task on the node's runtime, from any thread.
+    /// Spawns a task on the node's runtime. Can be called from any thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(task);
     }
 
-    /// What cells use.
+    /// Returns the clock, timers, workers and other I/O services that the node's cells share.
     pub const fn shell(&self) -> &Arc<Shell> {
         &self.shell
     }
 
-    /// The partitions of this node.
+    /// Returns the table of this node's partition replicas.
     pub fn partition_table(&self) -> &PartitionTable {
         self.view.partition_table()
     }
 
-    /// The fetch sessions.
+    /// Returns the fetch sessions of this node's clients.
     pub const fn fetches(&self) -> &Arc<FetchHub> {
         &self.fetches
     }
 
-    /// Whether this broker serves clients yet, and since when others are away.
+    /// Returns the tracker that records whether this broker serves clients yet, and since when other brokers
+    /// have been inactive.
     pub(crate) const fn presence(&self) -> &Arc<Presence> {
         &self.presence
     }
 
-    /// Comes before the metadata are published, so that whoever finds this broker active in them finds it serving, too.
+    /// Updates the record of active brokers from `image`. Must run before the image is published, so that the
+    /// broker already serves clients when the metadata shows it as active.
     fn note_presence(&self, image: &MetadataImage) {
         let is_active = image.broker(self.id()).is_some_and(|own| own.is_active());
         self.presence.note(self.clock().mono(), image, is_active && self.membership.is_known(image));
     }
 
-    /// Memory for checking compressed batches.
+    /// Returns the pool of scratch buffers for validating compressed batches.
     pub(crate) const fn scratches(&self) -> &Scratches {
         &self.scratches
     }
 
-    /// Requests that are with the active controller.
+    /// Returns the component that forwards requests to the active controller and tracks them until they are
+    /// answered.
     pub const fn forwarder(&self) -> &Arc<Forwarder> {
         &self.forwarder
     }
 
-    /// Share groups beside the partitions that are led here.
+    /// Returns the share group sessions and share partitions for the partitions that this node leads.
     pub const fn shares(&self) -> &Arc<Shares> {
         &self.shares
     }
 
-    /// Whether every node of the cluster knows share groups.
+    /// Whether share groups may be served: the cluster has enabled their feature, or the metadata is too stale
+    /// to rule that out.
     pub(crate) fn serves_share_groups(&self) -> bool {
         self.may_have(crate::start::features::SHARE_VERSION)
     }
 
-    /// Whether a feature is on, or the metadata are too old to say that it is off. A refusal would end a client for good.
+    /// Whether `feature` is enabled, or the metadata is too stale to show that it is disabled. Uncertainty
+    /// counts as enabled because clients treat the rejection as fatal.
     pub(crate) fn may_have(&self, feature: &str) -> bool {
         let is_informed = self.security.is_informed();
         self.image().level(feature) > 0 || !(is_informed || self.controller.is_active())
     }
 
-    /// Topics that are being created for whoever asked for them.
+    /// Returns the component that automatically creates topics on behalf of clients.
     pub const fn creations(&self) -> &Arc<Creations> {
         &self.creations
     }
 
-    /// The data directory.
+    /// Returns the node's data directory.
     pub const fn data_dir(&self) -> &Arc<DataDir> {
         &self.data_dir
     }
 
+    /// Returns this node's cell of the metadata quorum and the controller.
     pub const fn controller(&self) -> &Arc<ControllerCell> {
         &self.controller
     }
 
-    /// Logins and ACLs.
+    /// Returns the node's authentication and ACL state.
     pub const fn security(&self) -> &Arc<NodeSecurity> {
         &self.security
     }
 
-    /// The way to the HTTP ports of other nodes.
+    /// Returns the component that relays calls between the HTTP ports of different nodes.
     #[doc(hidden)]
     pub const fn calls(&self) -> &Arc<Calls> {
         &self.calls
     }
 
-    /// The schema registry.
+    /// Returns the schema registry.
     pub const fn schemas(&self) -> &Arc<Schemas> {
         &self.schemas
     }
 
-    /// The mirrors of other clusters.
+    /// Returns the mirrors that copy from other clusters.
     pub fn mirrors(&self) -> &Arc<Mirrors> {
         &self.mirrors.0
     }
 
-    /// Client quotas.
+    /// Returns the state of the client quotas.
     pub const fn throttles(&self) -> &Arc<Throttles> {
         &self.throttles
     }
 
-    /// Running totals.
+    /// Returns the node's metric counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// How long requests take.
+    /// Returns the request latency metrics.
     pub const fn request_latencies(&self) -> &RequestLatencies {
         &self.request_latencies
     }
 
-    /// How long the disk takes.
+    /// Returns the disk latency metrics.
     pub fn disk_meter(&self) -> &DiskMeter {
         &self.disk_meter
     }
 
-    /// The committed metadata.
+    /// Returns the current image of the committed metadata.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.view.image()
     }
 
-    /// Waits until the metadata are carried out up to `offset`.
+    /// Waits until this node has fully applied the metadata up to `offset`.
     pub async fn until_applied(&self, offset: Offset) {
         let mut applied = self.applied.subscribe();
-        // The node goes on for as long as it is waited for.
+        // Cannot fail: `self` owns the sender and outlives the wait.
         let _ = applied.wait_for(|applied| *applied >= offset).await;
     }
 
-    /// The broker's effective settings.
+    /// Returns the broker's effective settings.
     pub fn broker_config(&self) -> Arc<BrokerConfig> {
         self.view.broker_config()
     }
 
-    /// `fetch.max.bytes`.
+    /// Returns the value of `fetch.max.bytes`.
     pub fn fetch_bytes_max(&self) -> usize {
         usize::try_from(self.broker_config().fetch_bytes_max).unwrap_or(0)
     }
 
-    /// Whose defaults the controller's plans start from.
+    /// Returns this node's id and static settings, which supply the defaults when the controller plans a
+    /// change.
     pub fn plan_context(&self) -> PlanContext<'_> {
         self.view.plan_context()
     }
 
-    /// Who answers from the image to a client of this listener.
+    /// Returns the context for building responses from the metadata image for a client of `listener`.
     pub fn asker<'a>(&'a self, listener: &'a str) -> Asker<'a> {
         let node = self.config.node_id;
-        // Clients know brokers only; any of them carries to the controller what is for it.
+        // Clients know only brokers. If the active controller is not a broker, name this node, since any broker
+        // forwards controller requests.
         let is_broker = |id: BrokerId| self.image().broker(id).is_some();
         let controller = self.controller.active_controller().map(|id| if is_broker(id) { id } else { node });
         Asker { listener, node, fixed: &self.config.fixed, controller }
     }
 
-    /// Writes down where the voters are, as far as this node knows better than the quorum's own record: whoever does not
-    /// register, or moved while nobody led, is in none other.
+    /// Reports each voter's address to the controller, so that the quorum's voter record can be updated.
+    ///
+    /// This is the only way to record the address of a voter that does not register as a broker, or that moved
+    /// while the quorum had no leader.
     fn place_voters(&self) {
         let image = self.image();
         for (id, _) in self.controller.voters().iter() {
@@ -587,7 +609,8 @@ impl Node {
         }
     }
 
-    /// The metadata say which cluster this is.
+    /// Stores the cluster id from the metadata in the data directory and the peer transport. Halts the node if
+    /// the data directory rejects the id.
     fn join_cluster(&self, cluster_id: &str) {
         match self.data_dir.join_cluster(cluster_id) {
             Ok(()) => self.shell.peers.transport().set_cluster_id(cluster_id),
@@ -595,28 +618,28 @@ impl Node {
         }
     }
 
-    /// The features that ApiVersions tells of (KIP-584).
+    /// Returns the supported and finalized features for an ApiVersions response (KIP-584).
     pub fn features(&self) -> Features {
         crate::start::features::of(&self.image())
     }
 
-    /// Sixteen random bytes: a topic's id, a member's.
+    /// Generates a random UUID, for example for a topic id or a member id.
     pub fn uuid(&self) -> [u8; 16] {
         crate::runtime::uuid([self.random_u64(), self.random_u64()])
     }
 
-    /// The next number that follows from the node's seed.
+    /// Returns the next value of the pseudo-random sequence that the node's seed determines.
     fn random_u64(&self) -> u64 {
         let before = self.random.fetch_add(random::STEP, Ordering::Relaxed);
         random::mix(before.wrapping_add(random::STEP))
     }
 
-    /// Why the node must end, if it must.
+    /// Returns the reason why the node must stop, or `None` if no fatal error has occurred.
     pub fn halt_reason(&self) -> Option<String> {
         self.halted.borrow().clone()
     }
 
-    /// Waits until the node must end.
+    /// Waits until a fatal error requires the node to stop, and returns the reason.
     pub async fn halted(&self) -> String {
         let mut halted = self.halted.subscribe();
         loop {
@@ -629,14 +652,17 @@ impl Node {
         }
     }
 
-    /// Ends uploads, backups and sweeps, and waits until they have let go of the data directory.
+    /// Stops uploads, backups and garbage collection, waits until these tasks no longer use the data directory,
+    /// and releases the object store lease.
     pub(crate) async fn end_store_tasks(&self) {
         self.store_tasks.end().await;
         self.backups.release_lease().await;
     }
 
-    /// The orderly end: everyone who waits is answered, everything is flushed, checkpoints are written, and the
-    /// directory is marked clean. Blocks. Clients must be gone, or going.
+    /// Shuts the node down cleanly: answers all waiters, flushes the logs, writes the checkpoints and marks the
+    /// data directory as cleanly closed.
+    ///
+    /// Blocks the calling thread. Client connections must already be closed or closing.
     pub fn shutdown(&self) -> Result<(), LogError> {
         self.replication.stop();
         self.schemas.stop();
@@ -657,7 +683,7 @@ impl Node {
         self.controller.close()?;
         self.checkpoints.flush();
         if !self.replicas.are_open() {
-            // What was not even looked at cannot be called clean.
+            // The logs were never opened and checked, so the directory must not be marked clean.
             return Ok(());
         }
         let (_, offline) = self.partition_table().counts();
@@ -673,7 +699,8 @@ impl Node {
 }
 
 impl Host for Node {
-    /// The image is published first, so that nobody looks for a partition that it does not have.
+    /// Applies committed metadata records to the node's components. Publishes the image first, so that no
+    /// component looks up a partition that the image does not contain yet.
     fn apply(&self, committed: &Committed) {
         let (before, image) = (self.image(), &committed.image);
         self.note_presence(image);
@@ -682,7 +709,7 @@ impl Host for Node {
             match record {
                 Record::Cluster { id } => self.join_cluster(id),
                 Record::RegisterBroker { id, registration } => {
-                    // If it votes, the voters' record follows its address.
+                    // If the broker is a voter, update its address in the voter record.
                     if let Some(address) = peer_address(registration) {
                         self.controller.voter_is_at(*id, &address);
                     }
@@ -732,7 +759,8 @@ impl Host for Node {
         self.forwarder.applied();
     }
 
-    /// The first one founds the cluster.
+    /// Called when this node becomes the active controller. The first controller to be elected bootstraps the
+    /// cluster.
     fn elected(&self) {
         let cluster_id = self.data_dir.cluster_id().unwrap_or_else(|| new_cluster_id(&self.config.seed));
         let features = crate::start::features::FINALIZED;
@@ -755,20 +783,22 @@ impl Host for Node {
         self.shell.bucket.look_again();
     }
 
-    /// Whoever runs the node ends it and says why.
+    /// Records the first fatal error. The owner of the node waits in [`Node::halted`], then stops the node and
+    /// reports the reason.
     fn halt(&self, why: String) {
         self.halted.send_if_modified(|halted| halted.is_none().then(|| *halted = Some(why)).is_some());
     }
 }
 
-/// How many reads of clients wait for a disk at a time.
+/// The number of workers for client reads that may block on the disk.
 const READERS: usize = 4;
 
-/// How long a node looks for the quorum where it is said to be, before it asks the bootstrap servers again.
+/// How long a node searches for the quorum at its known addresses before it falls back to the bootstrap
+/// servers.
 const QUORUM_FOUND_MAX: Duration = Duration::from_secs(5);
 
-/// How long a clean stop waits for clients to be answered.
+/// How long a clean shutdown waits for pending client responses, and then again for outstanding flushes.
 pub const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a clean stop waits until others lead what this node led.
+/// How long a clean shutdown waits for other brokers to take over the leadership of this node's partitions.
 pub const HAND_OVER_TIME_MAX: Duration = Duration::from_secs(8);

@@ -1,7 +1,7 @@
-//! The partitions of this node, found by topic name or id.
+//! The table of this node's partition replicas, with lookup by topic name or topic id.
 //!
-//! Read by every produce and fetch: one short read lock, two look-ups, and a clone of the `Arc`. Whoever got a
-//! partition uses it without any lock of the table.
+//! Every produce and fetch request reads the table, at the cost of one short read lock, two lookups and a clone
+//! of an `Arc`. The caller then uses the partition without holding the table's lock.
 
 use crate::partition::Partition;
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
@@ -11,19 +11,19 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::topics::TopicRef;
 use std::sync::Arc;
 
-/// A partition's place in the table.
+/// The state of one partition replica in the [`PartitionTable`].
 #[derive(Clone, Debug)]
 pub enum Entry {
-    /// It is served.
+    /// The log is open and the partition serves requests.
     Online(Arc<Partition>),
-    /// Its log did not open; why.
+    /// The log failed to open. Holds the error message.
     Offline(Arc<str>),
-    /// Its log is corrupt, and another replica's may take its place; what is wrong. The replica, if it was served until
-    /// that was found.
+    /// The log is corrupt and may be replaced with another replica's copy. Holds a description of the damage,
+    /// and the partition if it was online when the damage was detected.
     Corrupt(Arc<str>, Option<Arc<Partition>>),
 }
 
-/// All partitions of this node.
+/// All partition replicas of this node, online or not.
 #[derive(Debug, Default)]
 pub struct PartitionTable {
     inner: RwLock<Inner>,
@@ -33,14 +33,14 @@ pub struct PartitionTable {
 struct Inner {
     names: SortedMap<Arc<str>, TopicId>,
     partitions: SortedMap<TopicPartition, Entry>,
-    /// Those of them that are [`Entry::Corrupt`].
+    /// The partitions whose entry is [`PartitionEntry::Corrupt`].
     corrupt: SortedSet<TopicPartition>,
-    /// Those whose logs have failed, or did not open, because the disk was full.
+    /// The partitions whose logs failed, or could not be opened, because the disk was full.
     starved: SortedSet<TopicPartition>,
 }
 
 impl PartitionTable {
-    /// An empty partition_table.
+    /// Creates an empty table.
     pub fn new() -> Self {
         Self::default()
     }
@@ -53,7 +53,8 @@ impl PartitionTable {
         self.inner.write()
     }
 
-    /// The partition that a request names, or the error that Kafka answers.
+    /// Looks up the partition that a request names. If the partition is unknown or not online, returns the
+    /// error code that Kafka would send.
     pub fn find(&self, topic: TopicRef<'_>, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
         let inner = self.read();
         let topic_id = match topic {
@@ -75,7 +76,7 @@ impl PartitionTable {
         }
     }
 
-    /// The partition of this identity, if it is served.
+    /// Returns the partition with this id if it is online.
     pub fn get(&self, id: TopicPartition) -> Option<Arc<Partition>> {
         match self.read().partitions.get(&id) {
             Some(Entry::Online(partition)) => Some(partition.clone()),
@@ -83,12 +84,12 @@ impl PartitionTable {
         }
     }
 
-    /// All that is known of this partition.
+    /// Returns the partition's entry, even if the partition is offline or corrupt.
     pub fn entry(&self, id: TopicPartition) -> Option<Entry> {
         self.read().partitions.get(&id).cloned()
     }
 
-    /// Adds a partition of a topic.
+    /// Inserts or replaces the entry for partition `id` of `topic`, and clears the partition's disk-full mark.
     pub fn insert(&self, topic: &Arc<str>, id: TopicPartition, entry: Entry) {
         let mut inner = self.write();
         inner.names.insert(topic.clone(), id.topic_id);
@@ -101,8 +102,8 @@ impl PartitionTable {
         inner.partitions.insert(id, entry);
     }
 
-    /// A partition that was served has damaged records, and gives way to another replica. One that has gone meanwhile, or
-    /// has been opened anew, is left as it is.
+    /// Marks an online partition as corrupt, so that another replica can replace it. Does nothing if the
+    /// partition has been removed or reopened in the meantime.
     pub(crate) fn damaged(&self, partition: &Arc<Partition>, why: &str) {
         let mut inner = self.write();
         if let Some(entry) = inner.partitions.get_mut(&partition.id())
@@ -113,7 +114,7 @@ impl PartitionTable {
         }
     }
 
-    /// Takes a topic's partitions out; requests find them no more.
+    /// Removes and returns all partitions of a topic. Later requests no longer find them.
     pub(crate) fn remove_topic(&self, topic: &str, topic_id: TopicId) -> Vec<(TopicPartition, Entry)> {
         let mut inner = self.write();
         if inner.names.get(topic) == Some(&topic_id) {
@@ -127,7 +128,7 @@ impl PartitionTable {
         ids.into_iter().filter_map(|id| inner.partitions.remove_entry(&id)).collect()
     }
 
-    /// Takes one partition out.
+    /// Removes one partition and returns its entry.
     pub fn remove(&self, id: TopicPartition) -> Option<Entry> {
         let mut inner = self.write();
         inner.corrupt.remove(&id);
@@ -135,12 +136,12 @@ impl PartitionTable {
         inner.partitions.remove(&id)
     }
 
-    /// The partitions whose logs are corrupt; mostly none.
+    /// Returns the partitions whose logs are corrupt. The list is usually empty.
     pub(crate) fn corrupt(&self) -> Vec<TopicPartition> {
         self.read().corrupt.iter().copied().collect()
     }
 
-    /// A partition's log is to be opened again when the disk has room.
+    /// Marks a partition whose log must be reopened once the disk has free space again.
     pub(crate) fn starve(&self, id: TopicPartition) {
         let mut inner = self.write();
         if inner.partitions.contains_key(&id) {
@@ -148,24 +149,26 @@ impl PartitionTable {
         }
     }
 
-    /// The partitions whose logs wait for that; mostly none.
+    /// Returns the partitions whose logs are waiting for free disk space in order to be reopened. The list is
+    /// usually empty.
     pub(crate) fn starved(&self) -> Vec<TopicPartition> {
         self.read().starved.iter().copied().collect()
     }
 
-    /// The served partitions of a topic, in the order of their numbers.
+    /// Returns the online partitions of a topic, ordered by partition index.
     pub fn of_topic(&self, topic_id: TopicId) -> Vec<Arc<Partition>> {
         let first = TopicPartition { topic_id, partition: PartitionIndex(0) };
         let last = TopicPartition { topic_id, partition: PartitionIndex(i32::MAX) };
         self.read().partitions.range(first..=last).filter_map(|(_, entry)| entry.online()).collect()
     }
 
-    /// All served partitions, for housekeeping and shutdown; never on a request's path.
+    /// Returns all online partitions, for tasks such as maintenance and shutdown. Too expensive for the produce
+    /// and fetch paths.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         self.read().partitions.values().filter_map(Entry::online).collect()
     }
 
-    /// How many partitions are served, and how many are offline.
+    /// Returns the number of online partitions and the number of offline or corrupt partitions.
     pub fn counts(&self) -> (usize, usize) {
         let inner = self.read();
         let offline = inner.partitions.values().filter(|e| !matches!(e, Entry::Online(_))).count();

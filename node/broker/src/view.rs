@@ -1,6 +1,7 @@
-//! What a node knows now: who it is, the committed metadata, the settings that follow from them, and its partitions.
+//! A node's current view of itself and the cluster: its id, the committed metadata, the settings derived from
+//! that metadata, and its partitions.
 //!
-//! Whoever needs no more of a node takes this, and not the node.
+//! Components that need nothing else depend on [`NodeView`] instead of the entire node.
 
 use crate::partition_table::PartitionTable;
 use crate::runtime::clock::Clock;
@@ -12,10 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::watch;
 
-/// Not registered yet. Nobody takes this epoch.
+/// The broker epoch of a process that has not registered yet. No node accepts this epoch.
 pub(crate) const UNREGISTERED: BrokerEpoch = BrokerEpoch(-1);
 
-/// See the [module](self).
+/// A node's id and broker epoch, the committed metadata, the effective settings and the local partitions.
+/// Shared by components that do not need the entire node.
 #[derive(Debug)]
 pub struct View {
     id: BrokerId,
@@ -28,7 +30,8 @@ pub struct View {
 }
 
 impl View {
-    /// A node that begins with these metadata, and whose file, environment and command line say `fixed`.
+    /// Creates a view with the initial metadata `image`. `static_config` holds the settings from the
+    /// configuration file, the environment and the command line.
     pub fn new(id: BrokerId, fixed: ConfigMap, clock: Clock, image: Arc<MetadataImage>) -> Self {
         let broker_config = Arc::new(image.broker_config(id, &fixed));
         Self {
@@ -42,50 +45,53 @@ impl View {
         }
     }
 
-    /// The broker's id.
+    /// Returns this node's id.
     pub const fn id(&self) -> BrokerId {
         self.id
     }
 
-    /// What file, environment and command line say.
+    /// Returns the static settings, which come from the configuration file, the environment and the command
+    /// line.
     pub const fn fixed(&self) -> &ConfigMap {
         &self.fixed
     }
 
-    /// Whose defaults the controller's plans start from.
+    /// Returns this node's id and static settings, which supply the defaults when the controller plans a
+    /// change.
     pub(crate) const fn plan_context(&self) -> PlanContext<'_> {
         PlanContext { node: self.id, fixed: &self.fixed }
     }
 
-    /// A topic's effective settings.
+    /// Returns a topic's effective settings according to `image`.
     pub(crate) fn topic_config(&self, image: &MetadataImage, topic: TopicId) -> Arc<TopicConfig> {
         Arc::new(image.topic_config(self.id, &self.fixed, topic))
     }
 
-    /// A share group's effective settings.
+    /// Returns a share group's effective settings.
     pub(crate) fn share_group_config(&self, group_id: &str) -> ShareGroupConfig {
         self.image().share_group_config(self.id, &self.fixed, group_id)
     }
 
-    /// The node's clocks.
+    /// Returns the node's monotonic and wall clock.
     pub const fn clock(&self) -> &Clock {
         &self.clock
     }
 
-    /// The partitions of the node.
+    /// Returns the table of this node's partition replicas.
     pub const fn partition_table(&self) -> &PartitionTable {
         &self.partition_table
     }
 
-    /// The committed metadata.
+    /// Returns the current image of the committed metadata.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.read().clone()
     }
 
-    /// Puts newer metadata in force.
+    /// Makes `image` the current metadata, and notifies subscribers if the broker's effective settings have
+    /// changed. Panics if `image` is older than the current image.
     pub(crate) fn publish(&self, image: Arc<MetadataImage>) {
         let (before, next) = (self.image().offset(), image.offset());
-        assert!(before <= next, "the metadata of offset {next} are published after those of {before}");
+        assert!(before <= next, "the metadata image at offset {next} is published after the image at offset {before}");
         let broker_config = image.broker_config(self.id, &self.fixed);
         self.broker_config.send_if_modified(|now| {
             let is_other = **now != broker_config;
@@ -97,22 +103,23 @@ impl View {
         *self.image.write() = image;
     }
 
-    /// The broker's effective settings.
+    /// Returns the broker's effective settings.
     pub fn broker_config(&self) -> Arc<BrokerConfig> {
         self.broker_config.borrow().clone()
     }
 
-    /// Tells when the broker's effective settings change.
+    /// Subscribes to changes of the broker's effective settings.
     pub(crate) fn broker_config_changes(&self) -> watch::Receiver<Arc<BrokerConfig>> {
         self.broker_config.subscribe()
     }
 
-    /// The epoch of this process's registration; −1, which nobody takes, before there is one.
+    /// Returns the epoch of this process's registration. Before the registration it returns -1, which no node
+    /// accepts.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         BrokerEpoch(self.epoch.load(Ordering::Acquire))
     }
 
-    /// The process is registered.
+    /// Stores the broker epoch that the controller assigned when this process registered.
     pub(crate) fn registered(&self, epoch: BrokerEpoch) {
         self.epoch.store(epoch.0, Ordering::Release);
     }

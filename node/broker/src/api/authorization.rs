@@ -1,8 +1,9 @@
-//! The doors between a handler and the node. A handler names what it does to what, and gets that much.
+//! The authorization layer between the request handlers and the node. A handler states an operation and a
+//! resource to [`BrokerAccess`], which checks the ACLs and returns access to that resource only.
 //!
-//! The ACLs are checked here. The node is private to this module, so no handler reaches a partition, a group or the cluster in
-//! another way. A handler that takes the metadata checks each topic that it names. `HIGHWATER_LOG=highwater_broker::api::authorization=trace`
-//! logs each check.
+//! The reference to the node is private to this module, so a handler has no other way to reach a partition, a
+//! group or the cluster. A handler that reads the metadata must itself check each topic that it names.
+//! `HIGHWATER_LOG=highwater_broker::api::authorization=trace` logs each check.
 
 use super::log_dir;
 use super::{Call, Responder};
@@ -43,11 +44,12 @@ use std::time::Duration;
 
 pub(crate) use highwater_core::security::Operation;
 
-/// One request's access to the broker. A request that waits keeps a clone.
+/// One request's access to the broker, restricted by the client's permissions. A request that has to wait keeps
+/// a clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     node: Arc<Node>,
-    /// The request's name, for the log.
+    /// The name of the request's API, for log messages.
     request: &'static str,
     rights: Option<Arc<Rights>>,
 }
@@ -57,13 +59,13 @@ impl Access {
         Self { node, request, rights }
     }
 
-    /// Whether any ACL applies to the client.
+    /// Whether ACLs restrict the client. If not, every check succeeds.
     pub(super) const fn is_restricted(&self) -> bool {
         self.rights.is_some()
     }
 
-    /// Whether the client has a right. A denial is neither logged nor counted, so use this to filter resources that the client
-    /// did not name, such as the list of all topics.
+    /// Whether the client may perform `operation` on `resource`. A denial is neither logged nor counted, so use
+    /// this to filter resources that the client did not name, such as the list of all topics.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.rights.as_ref().is_none_or(|rights| {
             tracing::trace!("{} needs {}:{}", self.request, resource.0.word(), operation.word());
@@ -71,7 +73,7 @@ impl Access {
         })
     }
 
-    /// Checks a right on a resource that the client named. A denial is logged and counted.
+    /// Authorizes `operation` on a resource that the client named. A denial is logged and counted.
     pub(super) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         let Some(rights) = self.rights.as_ref().filter(|_| !self.allows(operation, resource)) else {
             return Ok(());
@@ -80,7 +82,8 @@ impl Access {
         Err(resource.0.refusal())
     }
 
-    /// As [`Access::check`]. An id that the metadata do not have yet is unknown, whatever comes a moment later.
+    /// Like [`BrokerAccess::check`], for a topic given by name or id. For a restricted client, an id that is
+    /// not in the metadata yet fails with `UnknownTopicId`, even if the topic appears a moment later.
     pub(super) fn check_topic(&self, operation: Operation, topic: TopicRef<'_>) -> Result<(), ErrorCode> {
         match topic {
             _ if !self.is_restricted() => Ok(()),
@@ -95,17 +98,19 @@ impl Access {
         }
     }
 
-    /// Whether the client lacks a right on a topic that it has named.
+    /// Whether the client lacks the permission for `operation` on a topic that it named. A denial is logged and
+    /// counted.
     pub(super) fn denies(&self, operation: Operation, topic: &str) -> bool {
         self.check(operation, Resource::topic(topic)).is_err()
     }
 
-    /// Whether a list may show a topic to the client.
+    /// Whether the client may describe `topic`, and so may see it in a listing. A denial is not logged.
     pub(super) fn shows(&self, topic: &str) -> bool {
         self.allows(Operation::Describe, Resource::topic(topic))
     }
 
-    /// Takes from the bits of `authorizedOperations` what the client may not do (KIP-430).
+    /// Clears the bits of an `authorizedOperations` field for the operations that the client may not perform on
+    /// `resource` (KIP-430).
     pub(super) fn narrow(&self, operations: &mut i32, resource: Resource<'_>) {
         let is_hidden = *operations > 0 && !self.allows(Operation::Describe, resource);
         for operation in Operation::ALL {
@@ -116,13 +121,16 @@ impl Access {
         }
     }
 
-    /// For requests in which a right on the cluster stands in for the rights on all that they name.
+    /// Returns unrestricted access if the client may perform `operation` on the cluster, and otherwise a copy
+    /// of this access. Used for requests in which a cluster permission replaces the permissions on the
+    /// individual resources.
     pub(super) fn widened(&self, operation: Operation) -> Self {
         let rights = self.rights.clone().filter(|_| !self.allows(operation, Resource::CLUSTER));
         Self::new(self.node.clone(), self.request, rights)
     }
 
-    /// A partition of this broker, or the error that Kafka answers.
+    /// Authorizes `operation` on the topic and returns its local partition, or the error code that Kafka would
+    /// send.
     pub(super) fn partition(
         &self,
         operation: Operation,
@@ -133,12 +141,14 @@ impl Access {
         self.node.partition_table().find(topic, index)
     }
 
-    /// The metadata. The caller checks each topic that it shows or changes.
+    /// Returns access to the metadata without any check. The handler must authorize each topic that it shows or
+    /// changes.
     pub(super) fn metadata(&self) -> Metadata<'_> {
         Metadata(&self.node)
     }
 
-    /// The coordinator of a group or a transactional id, wherever it is.
+    /// Authorizes `operation` on the group or transactional id `key`, and returns a handle to its coordinator,
+    /// which may run on another broker.
     pub(super) fn coordinator<'a>(
         &'a self,
         operation: Operation,
@@ -153,7 +163,8 @@ impl Access {
         self.check(operation, Resource(protected, key)).map(|()| Coordinator { node: &self.node, kind, key })
     }
 
-    /// The partitions of a topic of coordinators that this broker leads. The caller checks each key that it lists.
+    /// Returns the partitions of the coordinator topic `kind` that this broker leads. The handler must
+    /// authorize each group or transactional id that it lists.
     pub(super) fn coordinators(&self, kind: &CoordinatorTopic) -> Vec<Arc<Partition>> {
         let image = self.node.image();
         let Some(topic) = image.topic(kind.name) else { return Vec::new() };
@@ -163,12 +174,14 @@ impl Access {
         partitions
     }
 
-    /// Brokers, voters, quotas, users and disks.
+    /// Authorizes `operation` on the cluster and returns access to cluster-wide resources: brokers, voters,
+    /// quotas, users and disks.
     pub(super) fn cluster(&self, operation: Operation) -> Result<Cluster<'_>, ErrorCode> {
         self.check(operation, Resource::CLUSTER).map(|()| Cluster(&self.node))
     }
 
-    /// An id for an idempotent producer. The right to write to some topic is enough.
+    /// Allocates an id for an idempotent producer. The client needs `Write` on at least one topic, or
+    /// `IdempotentWrite` on the cluster.
     pub(super) fn unused_producer_id(&self) -> Result<ProducerId, ErrorCode> {
         if self.rights.as_ref().is_some_and(|rights| !rights.allow_writing_somewhere()) {
             self.cluster(Operation::IdempotentWrite)?;
@@ -176,18 +189,19 @@ impl Access {
         Cluster(&self.node).unused_producer_id().ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
-    /// The sessions, cells and stored states of share groups, for a request whose group and topics are checked.
+    /// Returns the sessions, cells and persisted state of share groups. The handler must already have
+    /// authorized the group and its topics.
     pub(super) fn shares(&self) -> &Arc<Shares> {
         self.node.shares()
     }
 }
 
-/// Why something is refused, for an answer that has room for it.
+/// Builds the error message for a denied `operation` on `resource`, for responses that have a message field.
 pub(super) fn lacks(operation: Operation, on: &str) -> String {
     format!("The user lacks the {} permission on {on}.", operation.word())
 }
 
-/// What every request may use.
+/// Node services that every request may use without authorization.
 impl Access {
     pub(super) fn id(&self) -> BrokerId {
         self.node.id()
@@ -269,12 +283,14 @@ impl Access {
         self.node.uuid()
     }
 
-    /// Whether it has been without a controller for longer than an election takes.
+    /// Whether this node has had no contact with an active controller for longer than an election takes (three
+    /// broker session timeouts).
     pub(super) fn is_cut_off(&self) -> bool {
         let session_ms = self.broker_config().broker_session_timeout_ms.unsigned_abs();
         self.node.controller().silence().as_millis() > 3 * u128::from(session_ms)
     }
 
+    /// Whether this broker's lease is valid, so that no other broker can have been elected leader in its place.
     pub(super) fn holds_lease(&self) -> bool {
         self.node.membership().holds_lease()
     }
@@ -283,21 +299,24 @@ impl Access {
         self.node.data_dir()
     }
 
+    /// Rate-limits log messages about `subject`. Returns the number of suppressed messages if a message may be
+    /// logged now, and otherwise `None`.
     pub(super) fn notice_is_due(&self, subject: String) -> Option<u64> {
         self.node.shell().notice_is_due(subject)
     }
 
-    /// Whether the topic of these coordinators is created yet.
+    /// Whether the internal topic of this kind of coordinator has been created.
     pub(super) fn has(&self, topic: &CoordinatorTopic) -> bool {
         self.node.image().topic(topic.name).is_some()
     }
 
-    /// Whether another broker leads a partition, or will as soon as the controller knows that this one's disk is full.
+    /// Whether another broker leads `partition`, or will lead it as soon as the controller learns that this
+    /// broker's disk is full.
     pub(super) fn hands_over(&self, partition: &Partition) -> bool {
         self.node.image().is_led_elsewhere_when_sick(partition.id(), self.node.id())
     }
 
-    /// Where clients of a listener reach a broker.
+    /// Returns the address that `broker` advertises to clients of `listener`.
     pub(super) fn endpoint(&self, broker: BrokerId, listener: &str) -> Option<Endpoint> {
         self.node.image().broker(broker)?.endpoint(listener).cloned()
     }
@@ -326,7 +345,7 @@ impl<'a> Call<'a> {
         self.broker.coordinator(operation, kind, key)
     }
 
-    /// Refuses the whole request unless the client has this right on the cluster.
+    /// Authorizes `operation` on the cluster. On denial, rejects the entire request and returns `None`.
     pub(super) fn cluster(self, operation: Operation) -> Option<(Self, Cluster<'a>)> {
         match self.broker.cluster(operation) {
             Ok(cluster) => return Some((self, cluster)),
@@ -335,7 +354,8 @@ impl<'a> Call<'a> {
         None
     }
 
-    /// Refuses the whole request unless the node has delegation tokens.
+    /// Returns the call together with the metadata and the delegation token settings. If delegation tokens are
+    /// disabled on this node, rejects the entire request and returns `None`.
     pub(super) fn tokens(self) -> Option<(Self, Metadata<'a>, TokenSettings)> {
         let (metadata, node) = (self.metadata(), &self.broker.node);
         match TokenSettings::of(node.security().settings(&node.image(), self.listener())) {
@@ -347,7 +367,9 @@ impl<'a> Call<'a> {
         None
     }
 
-    /// Gives the connection a person's permissions and address for good. Returns false unless a node's own client asks.
+    /// Permanently switches the connection to the permissions and address of `ui_user`. Returns `false` and
+    /// changes nothing unless the connection belongs to a node's internal client that does not act for a user
+    /// yet.
     pub(super) fn speak_for(&mut self, person: Person) -> bool {
         let conn = &mut *self.conn;
         let is_node = &*conn.state.principal == NODE && conn.state.person.is_none();
@@ -362,7 +384,8 @@ impl<'a> Call<'a> {
         is_node
     }
 
-    /// Lets the active controller answer, if this node is not it. Gives the call back if it is.
+    /// Returns the call if this node is the active controller. Otherwise forwards a client's request to the
+    /// active controller, or answers an already forwarded request with "not controller", and returns `None`.
     pub(super) fn unless_active(self) -> Option<Self> {
         if self.broker.node.controller().is_active() {
             return Some(self);
@@ -377,8 +400,8 @@ impl<'a> Call<'a> {
         None
     }
 
-    /// Has topics created that do not exist, and calls `answer` when they do, or when the client has waited long enough. The
-    /// request for that passes the controller's doors in the client's name.
+    /// Auto-creates the missing topics `names`, and calls `respond` once they exist or the wait times out. The
+    /// controller authorizes the creation with the client's principal.
     pub(super) fn create_then(self, names: Vec<String>, answer: impl FnOnce(Responder) + Send + 'static) {
         let client: OnBehalf<'_> =
             (&self.conn.info, self.caller.principal(), self.caller.client_id().cloned());
@@ -386,7 +409,8 @@ impl<'a> Call<'a> {
         self.broker.node.creations().create_then(&client, names, move || answer(responder));
     }
 
-    /// Has topics created later on the client's behalf. The controller checks its rights.
+    /// Returns a closure that creates topics in the background on the client's behalf. The controller checks
+    /// the client's permissions.
     pub(super) fn creator(&self) -> impl FnOnce(Vec<CreatableTopic>) + Send + use<> {
         let (node, conn) = (self.broker.node.clone(), self.conn.info.clone());
         let (principal, client_id) = (self.caller.principal().to_owned(), self.caller.client_id().cloned());
@@ -399,7 +423,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The committed metadata, and the controller that changes them.
+/// A handler's access to the committed metadata, and to the controller that changes the metadata.
 #[derive(Clone, Copy)]
 pub(super) struct Metadata<'a>(&'a Node);
 
@@ -416,7 +440,7 @@ impl<'a> Metadata<'a> {
         self.0.plan_context()
     }
 
-    /// The object store, to try settings on.
+    /// Returns the object store, for validating tiering settings against it.
     pub(super) fn bucket(self) -> &'a Bucket {
         &self.0.shell().bucket
     }
@@ -425,12 +449,14 @@ impl<'a> Metadata<'a> {
         self.0.backups()
     }
 
-    /// How old the image may be.
+    /// Returns how stale the metadata image may be: the time since this node was last in contact with a working
+    /// metadata quorum.
     pub(super) fn age(self) -> Duration {
         self.0.controller().silence()
     }
 
-    /// Asks the leaders of partitions how many records are left in them.
+    /// Queries the partitions' leaders for the number of records that remain in each backlog. `callback`
+    /// receives one result per partition, with `None` if the backlog is unknown.
     pub(super) fn ask_left(
         self,
         asked: Vec<(TopicPartition, Undone)>,
@@ -439,8 +465,11 @@ impl<'a> Metadata<'a> {
         ask_left(self.0.shares().states(), (self.0.view(), self.0.shell()), asked, then);
     }
 
-    /// Has the controller plan what a request asks for, and answers when that is carried out. What is overdue by then, because the
-    /// controller was busy, is not begun: nobody waits for it, and others do.
+    /// Submits a request's `plan` to the controller, and sends the response once the planned records are
+    /// committed and applied.
+    ///
+    /// If the request's deadline has passed before a busy controller gets to it, the plan is skipped. The
+    /// client no longer waits for it, and other requests do.
     pub(super) fn plan<R>(
         self,
         responder: Responder,
@@ -465,7 +494,7 @@ impl<'a> Metadata<'a> {
     }
 }
 
-/// The coordinator of one key.
+/// An authorized handle to the coordinator of one group or transactional id.
 #[derive(Clone, Copy)]
 pub(super) struct Coordinator<'a> {
     node: &'a Node,
@@ -474,25 +503,28 @@ pub(super) struct Coordinator<'a> {
 }
 
 impl Coordinator<'_> {
-    /// The broker on which it runs.
+    /// Returns the broker that runs the coordinator, if its partition has a leader.
     pub(super) fn broker(self) -> Option<BrokerId> {
         self.kind.leader_of(&self.node.image(), self.key).map(|(_, leader)| leader)
     }
 
-    /// The partition in whose cell it runs, wherever that is.
+    /// Returns the partition of the internal topic that hosts the coordinator, on whichever broker.
     pub(super) fn partition(self) -> Option<TopicPartition> {
         self.kind.partition_of(&self.node.image(), self.key)
     }
 
-    /// A producer id for a transactional id that has none, or has used up its epochs.
+    /// Allocates a producer id for a transactional id that has none yet or has exhausted its epochs. Returns
+    /// `None` while this broker waits for its next block of ids.
     pub(super) fn unused_producer_id(self) -> Option<ProducerId> {
         Cluster(self.node).unused_producer_id()
     }
 
-    /// The partition of this broker in whose cell it runs.
+    /// Returns this broker's replica of the partition that hosts the coordinator. Fails with
+    /// `CoordinatorNotAvailable` if the internal topic does not exist, and with `NotCoordinator` if no local
+    /// replica is online.
     pub(super) fn here(self) -> Result<Arc<Partition>, ErrorCode> {
         let id = self.partition().ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        // Whoever leads the partition has a replica.
+        // A broker without a replica cannot be the partition's leader.
         self.node.partition_table().get(id).ok_or(ErrorCode::NotCoordinator)
     }
 
@@ -500,7 +532,7 @@ impl Coordinator<'_> {
         self.node.view().share_group_config(self.key)
     }
 
-    /// The topics, and this group's settings as `config` reads them.
+    /// Returns the metadata image together with this group's settings, which the function `config` extracts.
     pub(super) fn environment(
         self,
         config: fn(&Layers<'_>, &ConfigMap) -> AssignedGroupConfig,
@@ -514,7 +546,7 @@ impl Coordinator<'_> {
     }
 }
 
-/// The cluster as a whole.
+/// A handler's access to cluster-wide resources, granted after a permission on the cluster has been checked.
 #[derive(Clone, Copy)]
 pub(super) struct Cluster<'a>(&'a Node);
 
@@ -539,7 +571,8 @@ impl<'a> Cluster<'a> {
         self.0.mirrors()
     }
 
-    /// `None` while the next block of ids is on its way from the controller.
+    /// Allocates a producer id. Returns `None` while this broker waits for the next block of ids from the
+    /// controller.
     pub(super) fn unused_producer_id(self) -> Option<ProducerId> {
         let id = self.0.membership().producer_ids().take();
         self.0.membership().refill_producer_ids();
@@ -550,7 +583,8 @@ impl<'a> Cluster<'a> {
         log_dir(self.0, request.topics, request.include_activity)
     }
 
-    /// Creates a topic of coordinators: another node asks, or this one for its client, and this is the active controller.
+    /// Creates a coordinator's internal topic and then calls `respond`. Runs on the active controller, when
+    /// another node or this node needs the topic for a client.
     pub(super) fn create_internal_topic(
         self,
         responder: Responder,

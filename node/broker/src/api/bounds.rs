@@ -1,20 +1,24 @@
-//! How much one request may have the controller do. All others wait while it plans, and while what it planned is carried out: a
-//! mistyped number must not keep a cluster busy for minutes. The bound is Kafka's, and so is its error.
+//! Limits on the work that one request may give the controller. All other requests wait while the controller
+//! plans a request and applies the plan, so a mistyped number must not keep a cluster busy for minutes. The
+//! limit and its error code are the same as Kafka's.
 //!
-//! Elections and reassignments have none. They concern partitions that are there, and moving a whole broker's is everyday work.
+//! Elections and reassignments have no limit. They concern only existing partitions, and moving all partitions
+//! of a broker is routine.
 
 use crate::forward::RequestRefusal;
 use crate::node::Node;
 use highwater_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use highwater_protocol::{ErrorCode, RequestBody};
 
-/// The most partitions that one request may create, and the most resources that it may change.
+/// The maximum number of partitions that one request may create, and of resources that it may change.
 const CHANGES_MAX: usize = 10_000;
 
-/// The most resources whose settings one request may ask for: each is answered with all of them.
+/// The maximum number of resources in one DescribeConfigs request. The response lists all settings of each
+/// resource.
 const DESCRIBED_MAX: usize = 100_000;
 
-/// Why a request is refused that asks for too much.
+/// Returns a `PolicyViolation` rejection if `request` exceeds its limit on partitions or resources, and
+/// otherwise `None`.
 pub(super) fn refusal(node: &Node, request: &RequestBody) -> Option<RequestRefusal> {
     let (count, most, does, what) = match request {
         RequestBody::CreateTopics(request) => {
@@ -49,18 +53,18 @@ pub(super) fn refusal(node: &Node, request: &RequestBody) -> Option<RequestRefus
     })
 }
 
-/// How many partitions the topics of a request have together.
+/// Returns the total number of partitions that a CreateTopics request would create.
 fn created(request: &CreateTopicsRequest, by_default: i32) -> usize {
     let counts = request.topics.iter().map(|topic| match (topic.assignments.len(), topic.num_partitions) {
         (0, -1) => usize::try_from(by_default).unwrap_or(1),
-        // What makes no sense is refused for that.
+        // An invalid count is rejected later with its own error.
         (0, count) => usize::try_from(count).unwrap_or(0),
         (assigned, _) => assigned,
     });
     counts.fold(0, usize::saturating_add)
 }
 
-/// How many partitions existing topics would get.
+/// Returns the total number of partitions that a CreatePartitions request would add to its topics.
 fn added(node: &Node, request: &CreatePartitionsRequest) -> usize {
     let image = node.image();
     let counts = request.topics.iter().map(|topic| {

@@ -1,5 +1,5 @@
-//! DescribeCluster (60): the brokers and who they are. UnregisterBroker (64): one that is gone for good. UpdateFeatures
-//! (57): what all of them can do.
+//! Handlers for DescribeCluster (60), which lists the brokers, UnregisterBroker (64), which removes a broker
+//! permanently, and UpdateFeatures (57), which changes the cluster's feature levels.
 
 use super::Call;
 use crate::api::authorization::Operation::Alter;
@@ -11,7 +11,7 @@ use highwater_protocol::messages::{
     DescribeClusterRequest, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
 };
 
-/// Serves DescribeCluster.
+/// Handles DescribeCluster.
 pub(super) fn describe(call: Call<'_>, request: &DescribeClusterRequest) {
     let metadata = call.metadata();
     let image = metadata.image();
@@ -20,7 +20,7 @@ pub(super) fn describe(call: Call<'_>, request: &DescribeClusterRequest) {
     call.responder.send(&response);
 }
 
-/// Serves UnregisterBroker.
+/// Handles UnregisterBroker.
 pub(super) fn unregister_broker(call: Call<'_>, request: &UnregisterBrokerRequest) {
     let Some((call, cluster)) = call.cluster(Alter) else { return };
     let id = BrokerId(request.broker_id);
@@ -35,11 +35,12 @@ pub(super) fn unregister_broker(call: Call<'_>, request: &UnregisterBrokerReques
     });
 }
 
-/// Serves UpdateFeatures.
+/// Handles UpdateFeatures.
 pub(super) fn update_features(call: Call<'_>, mut request: UpdateFeaturesRequest) {
     let Some((call, cluster)) = call.cluster(Alter) else { return };
     if call.responder.version() == 0 {
-        // Version 0 says it with a flag of its own; 1 is an upgrade, 3 an unsafe downgrade.
+        // Version 0 has the flag `allow_downgrade` instead of an upgrade type. Type 1 is an upgrade, and 3 an
+        // unsafe downgrade.
         for update in &mut request.feature_updates {
             update.upgrade_type = if update.allow_downgrade { 3 } else { 1 };
         }

@@ -1,4 +1,5 @@
-//! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44), ListConfigResources (74).
+//! Handlers for DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources
+//! (74).
 
 use super::Call;
 use super::store_settings::{decides_store, refusal_of_topic, try_stores_then_plan};
@@ -17,7 +18,7 @@ use highwater_protocol::messages::{
     IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };
 
-/// What ACLs call the owner of settings.
+/// Maps a config resource to the ACL resource that protects its settings.
 const fn protected(resource_type: i8, name: &str) -> Resource<'_> {
     match resource_type {
         resource_type::TOPIC => Resource::topic(name),
@@ -26,7 +27,8 @@ const fn protected(resource_type: i8, name: &str) -> Resource<'_> {
     }
 }
 
-/// Checks the rights for a change of these settings, and whether the object store takes a topic that is to be tiered.
+/// Authorizes a change of `settings`. If the change enables tiering for a topic, also checks that the object
+/// store can be used.
 fn check_change<'a>(
     call: &Call<'_>,
     resource_type: i8,
@@ -63,12 +65,13 @@ fn check_rights<'a>(
     };
     check(AlterConfigs, protected(resource_type, name), "")?;
     for (setting, value) in settings {
-        // Who names a topic for dead letters has the broker write there.
+        // Naming a dead-letter topic makes the broker write to that topic, so the client needs `Write` on it.
         let topic = value.map(str::trim).filter(|topic| !topic.is_empty());
         if let ("errors.deadletterqueue.topic.name", Some(topic)) = (setting, topic) {
             check(Write, Resource::topic(topic), "")?;
         }
-        // Who sets passwords or trusted certificates can become any user, and so needs the right that changes users.
+        // A client that sets passwords or trusted certificates can become any user, so it needs the permission
+        // that changes users.
         if resource_type == resource_type::BROKER && decides_logins(setting) {
             check(
                 Alter,
@@ -76,7 +79,7 @@ fn check_rights<'a>(
                 " A setting of TLS or SASL needs it, since it decides who can authenticate.",
             )?;
         }
-        // Backups of the metadata have every user's credentials.
+        // Metadata backups in the object store contain every user's credentials.
         if resource_type == resource_type::BROKER && decides_store(setting) {
             let reason = " The settings of the object store need it, since they decide who gets the cluster's secrets.";
             check(Alter, Resource::CLUSTER, reason)?;
@@ -85,7 +88,8 @@ fn check_rights<'a>(
     Ok(())
 }
 
-/// The settings that a running broker has been given, and that a replacement of all would take back.
+/// Returns the names of the dynamic settings that a broker resource currently has. AlterConfigs replaces all
+/// settings, so it removes these unless the request repeats them. Empty for other resource types.
 fn present_settings<'a>(image: &'a MetadataImage, resource_type: i8, name: &str) -> Vec<&'a str> {
     if resource_type != resource_type::BROKER {
         return Vec::new();
@@ -97,7 +101,7 @@ fn present_settings<'a>(image: &'a MetadataImage, resource_type: i8, name: &str)
     image.config(&resource).keys().map(String::as_str).collect()
 }
 
-/// Serves DescribeConfigs: every setting with its source, synonyms and documentation.
+/// Handles DescribeConfigs: returns every setting with its source, synonyms and documentation.
 pub(super) fn describe(call: Call<'_>, request: DescribeConfigsRequest) {
     let metadata = call.metadata();
     let image = metadata.image();
@@ -118,7 +122,7 @@ pub(super) fn describe(call: Call<'_>, request: DescribeConfigsRequest) {
     call.responder.send(&response);
 }
 
-/// Serves AlterConfigs: replaces all settings of a resource.
+/// Handles AlterConfigs, which replaces all settings of a resource.
 pub(super) fn alter(call: Call<'_>, mut request: AlterConfigsRequest) {
     let image = call.metadata().image();
     let mut denied = Vec::new();
@@ -146,7 +150,7 @@ pub(super) fn alter(call: Call<'_>, mut request: AlterConfigsRequest) {
     try_stores_then_plan(call, &preview, plan);
 }
 
-/// Serves IncrementalAlterConfigs: changes single settings (KIP-339).
+/// Handles IncrementalAlterConfigs, which changes individual settings (KIP-339).
 pub(super) fn alter_incrementally(call: Call<'_>, mut request: IncrementalAlterConfigsRequest) {
     let mut denied = Vec::new();
     request.resources.retain(|resource| {
@@ -172,7 +176,7 @@ pub(super) fn alter_incrementally(call: Call<'_>, mut request: IncrementalAlterC
     try_stores_then_plan(call, &preview, plan);
 }
 
-/// Serves ListConfigResources (KIP-1142).
+/// Handles ListConfigResources (KIP-1142).
 pub(super) fn list_resources(call: Call<'_>, request: &ListConfigResourcesRequest) {
     let Some((call, cluster)) = call.cluster(DescribeConfigs) else { return };
     let image = cluster.metadata().image();

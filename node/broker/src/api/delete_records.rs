@@ -1,6 +1,8 @@
-//! DeleteRecords (21): moves log starts up (KIP-107). Answered once every replica in sync has done so and the new
-//! starts would survive a crash; a partition whose replicas take longer than the request's time-out is answered with
-//! REQUEST_TIMED_OUT, though its records are gone.
+//! The handler for DeleteRecords (21), which advances log start offsets (KIP-107).
+//!
+//! The response is sent once every in-sync replica has advanced its log start offset and the new offsets would
+//! survive a crash. If a partition's replicas take longer than the request's timeout, the partition gets
+//! REQUEST_TIMED_OUT even though its records are deleted.
 
 use super::{Call, Responder};
 use crate::api::authorization::Access;
@@ -14,7 +16,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 
-/// Serves a request.
+/// Handles DeleteRecords.
 pub(super) fn handle(call: Call<'_>, request: DeleteRecordsRequest) {
     let pending = Gathering::new();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -25,7 +27,7 @@ pub(super) fn handle(call: Call<'_>, request: DeleteRecordsRequest) {
             let found = call.partition(Delete, TopicRef::Name(&topic.name), asked.partition_index);
             let done = match found {
                 Err(code) => Some(Err(code)),
-                // The broker's own state is not a client's to cut.
+                // Clients may not delete records from the broker's internal topics.
                 Ok(_) if is_internal => Some(Err(ErrorCode::InvalidTopicException)),
                 Ok(partition) => partition.delete_records(Offset(asked.offset), || {
                     pending.expect_one();
@@ -50,7 +52,7 @@ fn answer(partition_index: i32, result: Result<Offset, ErrorCode>) -> DeleteReco
     DeleteRecordsPartitionResult { partition_index, low_watermark, error_code }
 }
 
-/// A request some of whose partitions wait for their replicas.
+/// The incomplete response to a DeleteRecords request, while some partitions wait for their replicas.
 struct Pending {
     broker: Access,
     responder: Responder,
@@ -58,7 +60,8 @@ struct Pending {
 }
 
 impl Answer for Pending {
-    /// The places of topic and partition in the request, and what became of the partition.
+    /// The indexes of a topic and a partition within the request, and that partition's new low watermark or
+    /// error.
     type Contribution = ((usize, usize), Result<Offset, ErrorCode>);
 
     fn add(&mut self, ((t, p), result): Self::Contribution) {
@@ -66,14 +69,14 @@ impl Answer for Pending {
         *slot = answer(slot.partition_index, result);
     }
 
-    /// Notes the new log starts durably, on a thread that may block, then answers.
+    /// Persists the new log start offsets on a thread that may block, and then sends the response.
     fn finish(self) {
         let Self { broker, responder, topics } = self;
         let points = broker.data_dir().recovery_points().clone();
         broker.jobs().submit(move || {
             let mut response = DeleteRecordsResponse { topics, ..Default::default() };
             if let Err(error) = points.write() {
-                tracing::error!(%error, "the new log starts could not be written");
+                tracing::error!(%error, "failed to persist the new log start offsets");
                 for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                     if partition.error_code == ErrorCode::None {
                         partition.error_code = ErrorCode::KafkaStorageError;

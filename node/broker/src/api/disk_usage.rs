@@ -1,4 +1,4 @@
-//! The sizes of a node's partitions and the room on its disk, for DescribeLogDirs and the page.
+//! Reports the sizes of a node's partitions and the free space on its disk, for DescribeLogDirs and the web UI.
 
 use crate::node::Node;
 use crate::partition::Partition;
@@ -13,7 +13,8 @@ use highwater_protocol::topics::TopicRef;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The node's directory with these partitions, or all.
+/// Describes the node's log directory with the partitions in `topics`, or with all partitions if `topics` is
+/// `None`.
 pub fn log_dir(
     node: &Node,
     topics: Option<Vec<DescribableLogDirTopic>>,
@@ -44,7 +45,7 @@ pub fn log_dir(
     }
     let as_bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let (total_bytes, usable_bytes) = match node.data_dir().space() {
-        // The little that a full disk has left is for its metadata.
+        // The little space that remains on a full disk is reserved for metadata.
         Ok(space) if !node.data_dir().spare_room().has_room() => (as_bytes(space.total), 0),
         Ok(space) => (as_bytes(space.total), as_bytes(space.available)),
         Err(_) => (-1, -1),
@@ -63,7 +64,7 @@ pub fn log_dir(
     }
 }
 
-/// The high watermark of a partition that is led here.
+/// Returns the partition's high watermark, or `None` if this node is not its leader.
 fn led_to(partition: &Partition) -> Option<i64> {
     let led = partition.inspect(|replica, _| replica.leader_epoch().map(|_| replica.high_watermark().0));
     led.ok().flatten()

@@ -1,5 +1,5 @@
-//! ElectLeaders (43), AlterPartitionReassignments (45) and ListPartitionReassignments (46): who leads and who holds
-//! partitions.
+//! Handlers for ElectLeaders (43), AlterPartitionReassignments (45) and ListPartitionReassignments (46), which
+//! change or report the leaders and replica assignments of partitions.
 
 use super::Call;
 use crate::api::authorization::Operation::{Alter, Describe};
@@ -8,11 +8,11 @@ use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
 };
 
-/// Serves ElectLeaders.
+/// Handles ElectLeaders.
 pub(super) fn elect(call: Call<'_>, mut request: ElectLeadersRequest) {
     let Some((call, cluster)) = call.cluster(Alter) else { return };
     if call.responder.version() == 0 {
-        // Version 0 knows preferred leaders only.
+        // Version 0 supports only preferred leader elections.
         request.election_type = 0;
     }
     cluster
@@ -20,7 +20,7 @@ pub(super) fn elect(call: Call<'_>, mut request: ElectLeadersRequest) {
         .plan(call.responder, |controller, context| controller.plan_elect_leaders(context, &request));
 }
 
-/// Serves AlterPartitionReassignments.
+/// Handles AlterPartitionReassignments.
 pub(super) fn reassign(call: Call<'_>, request: AlterPartitionReassignmentsRequest) {
     let Some((call, cluster)) = call.cluster(Alter) else { return };
     cluster
@@ -28,7 +28,7 @@ pub(super) fn reassign(call: Call<'_>, request: AlterPartitionReassignmentsReque
         .plan(call.responder, |controller, context| controller.plan_alter_reassignments(context, &request));
 }
 
-/// Serves ListPartitionReassignments.
+/// Handles ListPartitionReassignments.
 pub(super) fn list_reassignments(call: Call<'_>, request: &ListPartitionReassignmentsRequest) {
     let Some((call, cluster)) = call.cluster(Describe) else { return };
     let image = cluster.metadata().image();

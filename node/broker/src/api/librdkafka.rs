@@ -1,16 +1,22 @@
-//! Workarounds for two bugs that librdkafka has since 2.10, when it began to drop the brokers that Metadata no longer lists.
+//! Workarounds for two bugs that librdkafka has had since 2.10, when it started to drop brokers that Metadata
+//! no longer lists.
 //!
-//! **A transactional producer keeps a dropped broker as its group's coordinator** (librdkafka#5511). `send_offsets_to_transaction`
-//! then waits between AddOffsetsToTxn and TxnOffsetCommit, beyond its time-out (librdkafka#5456). It looks for another coordinator
-//! only when one of its connections opens or fails at least a second later.
+//! **A transactional producer keeps a dropped broker as its group coordinator** (librdkafka#5511).
+//! `send_offsets_to_transaction` then hangs between AddOffsetsToTxn and TxnOffsetCommit, even beyond its
+//! timeout (librdkafka#5456). The producer looks for another coordinator only when one of its connections opens
+//! or fails at least a second later.
 //!
-//! - Metadata lists a fenced broker to such a producer for a while. If it is busy, it fails to connect and finds the next coordinator.
-//! - An idle producer misses that time. If it seems stuck behind its AddOffsetsToTxn, the broker closes that connection, which wakes it.
+//! - Metadata responses to such a producer keep listing a fenced broker for a while. A busy producer fails to
+//!   connect to that broker and finds the new coordinator.
+//! - An idle producer misses that period. If it appears to be stuck after AddOffsetsToTxn, the broker closes
+//!   the connection, which wakes the producer.
 //!
-//! **A consumer can deadlock when it loses its last connection** (librdkafka#5476). A stopping broker [waits](crate::lingering) for it.
+//! **A consumer can deadlock when it loses its last connection** (librdkafka#5476). A stopping broker
+//! [waits](crate::lingering) for such consumers.
 //!
-//! Other clients, older versions and admin clients get none of this: to them a stopped broker in Metadata is one that does not answer.
-//! No release has mended either bug yet, so there is no upper bound on the version.
+//! The workarounds do not apply to other clients, older versions or admin clients, which would see a stopped
+//! broker in Metadata as an unresponsive one. No release has fixed either bug yet, so there is no upper bound
+//! on the version.
 
 use crate::partition::Shell;
 use crate::requests::awaited_offsets::AwaitedCommit;
@@ -23,65 +29,73 @@ use highwater_protocol::RequestBody;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The first version that drops brokers, as major and minor number.
+/// The first librdkafka version, as (major, minor), that drops brokers which Metadata no longer lists.
 const DROPS_BROKERS_SINCE: (u32, u32) = (2, 10);
 
-/// How long Metadata still lists a fenced broker: as long as Kafka, with its default `broker.session.timeout.ms`, lists a dead one.
+/// How long Metadata responses keep listing a fenced broker to affected producers. Kafka lists a dead broker
+/// for the same time with its default `broker.session.timeout.ms`.
 pub(super) const STILL_LISTED: Duration = Duration::from_secs(9);
 
-/// How long after AddOffsetsToTxn a producer counts as stuck.
+/// A producer counts as stuck if it has not ended its transaction this long after AddOffsetsToTxn.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
-/// How long librdkafka keeps a coordinator that it does not use (`metadata.max.age.ms`). Later, no producer can be stuck on it.
+/// How long librdkafka caches an unused coordinator (`metadata.max.age.ms`). After this time, no producer can
+/// be stuck on that coordinator.
 const COORDINATOR_KEPT: Duration = Duration::from_secs(15 * 60);
 
 const WHY_CLOSED: &str = "a producer of librdkafka has not ended its transaction after AddOffsetsToTxn, and a broker was away lately; \
      a new connection makes it look for its group's coordinator again (librdkafka#5511)";
 
-/// Whether a client that tells this name and version (KIP-511) is librdkafka, or one of its bindings.
+/// Whether the client software `name` and `version` (KIP-511) identify librdkafka or one of its bindings.
 pub(super) fn is_librdkafka(name: &str, version: &str) -> bool {
     name.contains("rdkafka") || name.starts_with("confluent-kafka") || version.contains("rdkafka")
 }
 
-/// The major and minor number of librdkafka itself. Bindings put it last, as in `1.4.0-librdkafka-2.10.1`, or send it alone.
+/// Parses the major and minor version of librdkafka itself from a client's version string. Bindings put it
+/// last, as in `1.4.0-librdkafka-2.10.1`, or send only that version.
 fn library_version(version: &str) -> Option<(u32, u32)> {
     let of_library = version.rsplit_once("rdkafka-").map_or(version, |(_, rest)| rest);
     let mut numbers = of_library.trim_start_matches('v').split(['.', '-']);
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-/// A version that cannot be read counts as a new one: the bugs cost more than their workarounds.
+/// Whether the client is librdkafka 2.10 or later, and so has the bugs. An unparsable version counts as
+/// affected, because the bugs cost more than the workarounds.
 fn drops_brokers(name: &str, version: &str) -> bool {
     is_librdkafka(name, version)
         && library_version(version).is_none_or(|number| number >= DROPS_BROKERS_SINCE)
 }
 
-/// The workarounds that one connection needs.
+/// The per-connection state of the librdkafka workarounds.
 #[derive(Debug, Default)]
 pub(super) struct Workarounds {
-    /// Closes the connection. A forwarded request has none.
+    /// The connection's reply queue, used to close the connection. `None` for a forwarded request.
     replies: Option<ReplyQueue>,
     drops_brokers: bool,
-    /// The connection has carried a request that only a transactional producer sends.
+    /// Whether the connection has carried a request that only a transactional producer sends.
     is_transactional: bool,
-    /// The timers hold it weakly, so that it ends when it is dropped here.
+    /// The timer that detects a stuck producer. The timer queue holds only a weak reference, so clearing this
+    /// field cancels the timer.
     alarm: Option<Arc<Alarm>>,
-    /// Set once the client has fetched here. A stopping broker waits for such connections.
+    /// A token that counts this connection as a librdkafka consumer, set by its first fetch. A stopping broker
+    /// waits for such connections.
     reader: Option<Arc<()>>,
 }
 
 impl Workarounds {
-    /// For the connection with this queue, whose client has not told its name yet.
+    /// Creates the state for a new connection with the reply queue `replies`. The client's software is not
+    /// known yet.
     pub(super) fn new(replies: &ReplyQueue) -> Self {
         Self { replies: Some(replies.clone()), ..Self::default() }
     }
 
-    /// Whether Metadata is to list the brokers that were fenced within [`STILL_LISTED`].
+    /// Whether Metadata responses should list the brokers that were fenced within
+    /// [`FENCED_BROKER_LISTING_TIME`].
     pub(super) const fn needs_fenced_brokers(&self) -> bool {
         self.is_transactional
     }
 
-    /// Takes note of a request of the connection.
+    /// Updates the workaround state from a request that arrived on the connection.
     pub(super) fn note(&mut self, presence: &Arc<Presence>, shell: &Shell, request: &RequestBody) {
         if let RequestBody::ApiVersions(hello) = request {
             self.drops_brokers = drops_brokers(&hello.client_software_name, &hello.client_software_version);
@@ -94,8 +108,8 @@ impl Workarounds {
             RequestBody::Fetch(_) if self.reader.is_none() => {
                 self.reader = Some(presence.count_librdkafka_reader());
             }
-            // Only the application's own calls show that it goes on. The library sends other requests, such as AddPartitionsToTxn,
-            // while the application is stuck.
+            // Only requests that result from the application's own calls prove that it is making progress. The
+            // library sends other requests, such as AddPartitionsToTxn, even while the application is stuck.
             RequestBody::EndTxn(_) | RequestBody::InitProducerId(_) => self.alarm = None,
             RequestBody::AddOffsetsToTxn(request) => {
                 self.alarm = self
@@ -120,7 +134,8 @@ fn is_of_transactional_producer(request: &RequestBody) -> bool {
     }
 }
 
-/// Watches a producer from its AddOffsetsToTxn to the end of its transaction.
+/// A timer that monitors a producer from its AddOffsetsToTxn to the end of its transaction, and closes the
+/// connection if the producer appears to be stuck on a departed coordinator.
 #[derive(Debug)]
 struct Alarm {
     me: Weak<Self>,
@@ -150,10 +165,11 @@ impl Alarm {
         alarm
     }
 
-    /// Whether the broker that left at this time may be the coordinator that the producer waits for.
+    /// Whether a broker that became inactive at `departure` could be the coordinator on which the producer is
+    /// stuck.
     fn may_wait_for(&self, departure: Instant) -> bool {
         if self.commit.has_arrived() {
-            // The producer has found a live coordinator, which may have left before it answered.
+            // The producer has reached a live coordinator, which may have left before it responded.
             return departure >= self.set_at;
         }
         self.set_at < departure + COORDINATOR_KEPT
@@ -165,7 +181,7 @@ impl Timed for Alarm {
         if self.presence.latest_departure().is_some_and(|departure| self.may_wait_for(departure)) {
             self.replies.close(WHY_CLOSED);
         } else {
-            // A coordinator that has died may not be fenced yet.
+            // A dead coordinator may not be fenced yet, so check again later.
             self.timers.arm(self.timers.clock().mono() + STUCK_AFTER, self.me.clone());
         }
     }

@@ -1,5 +1,8 @@
-//! DescribeLogDirs (35): what lies where, and how full the disk is (KIP-113, KIP-827). AlterReplicaLogDirs (34): a node
-//! has one directory, so there is nowhere to move to, and where a replica lies it may stay.
+//! Handlers for DescribeLogDirs (35), which reports partition sizes and disk usage (KIP-113, KIP-827), and
+//! AlterReplicaLogDirs (34).
+//!
+//! A node has only one log directory, so AlterReplicaLogDirs never moves a replica. It succeeds only if it
+//! names the current directory.
 
 use super::Call;
 use crate::api::authorization::Operation::{Alter, Describe};
@@ -12,14 +15,14 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 
-/// Serves a request: the sizes of the partitions asked for, or of all.
+/// Handles DescribeLogDirs: reports the sizes of the requested partitions, or of all partitions.
 pub(super) fn describe(call: Call<'_>, request: DescribeLogDirsRequest) {
     let Some((call, cluster)) = call.cluster(Describe) else { return };
     let result = cluster.log_dir(request);
     call.responder.send(&DescribeLogDirsResponse { results: vec![result], ..Default::default() });
 }
 
-/// Serves AlterReplicaLogDirs.
+/// Handles AlterReplicaLogDirs.
 pub(super) fn alter(call: Call<'_>, request: &AlterReplicaLogDirsRequest) {
     let (image, refusal, broker) =
         (call.metadata().image(), call.broker.cluster(Alter).err(), call.broker.widened(Alter));
@@ -35,7 +38,7 @@ pub(super) fn alter(call: Call<'_>, request: &AlterReplicaLogDirsRequest) {
         }
         match broker.partition(Describe, TopicRef::Name(topic), index) {
             Ok(_) => ErrorCode::None,
-            // Kafka keeps the old code for this request.
+            // Kafka still uses the old error code for this request.
             Err(ErrorCode::UnknownTopicOrPartition) if is_elsewhere(topic, index) => {
                 ErrorCode::ReplicaNotAvailable
             }

@@ -1,4 +1,5 @@
-//! Metadata (3) and DescribeTopicPartitions (75): which topics there are and who leads them.
+//! Handlers for Metadata (3) and DescribeTopicPartitions (75), which report the topics and the leaders of their
+//! partitions.
 
 use super::{Call, librdkafka};
 use crate::api::authorization::Access;
@@ -17,33 +18,36 @@ use highwater_protocol::messages::{
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-/// Serves Metadata. Topics that are created by being asked for are waited for, but not for long.
+/// Handles Metadata. If the request auto-creates topics, the response waits briefly for them.
 pub(super) fn handle(call: Call<'_>, request: MetadataRequest) {
     let version = call.responder.version();
     let lists_fenced = call.conn.state.workarounds.needs_fenced_brokers();
     let MetadataAnswer { mut response, mut auto_create } =
         answer(call.broker, call.listener(), &request, version, lists_fenced);
     if call.is_of_client() && !call.broker.presence().is_let_in() {
-        // Only our own client gets here. The empty list tells it that the broker is starting.
+        // Only Highwater's own client gets this far. The empty broker list tells it that the broker is
+        // starting.
         response.brokers.clear();
         doubt_missing_topics(&mut response);
         auto_create.clear();
     }
     if call.conn.state.software.as_ref().is_some_and(|(name, _)| name == "apache-kafka-java") {
-        // A consumer with a pattern asks by id. If a deleted topic has no name, Java's throws, and never asks for metadata again.
+        // A consumer with a pattern subscription requests topics by id. If a deleted topic has a null name, the
+        // Java client throws and never requests metadata again.
         response.topics.iter_mut().for_each(|topic| _ = topic.name.get_or_insert_default());
     }
     if auto_create.is_empty() {
         return call.responder.send(&response);
     }
     let (broker, listener) = (call.broker.clone(), call.conn.info.listener.clone());
-    // What is not there by then is told as missing.
+    // Topics that still do not exist after the wait are reported as missing.
     call.create_then(auto_create, move |responder| {
         responder.send(&answer(&broker, &listener, &request, version, lists_fenced).response);
     });
 }
 
-/// A broker that is not let in yet cannot know that a topic is missing. Clients ask again after this error.
+/// Replaces "unknown topic" errors with `LeaderNotAvailable`, which clients retry. Until the controller has
+/// admitted a starting broker, the broker's metadata may be stale, so it cannot know that a topic is missing.
 fn doubt_missing_topics(response: &mut MetadataResponse) {
     for topic in &mut response.topics {
         if matches!(topic.error_code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) {
@@ -52,7 +56,8 @@ fn doubt_missing_topics(response: &mut MetadataResponse) {
     }
 }
 
-/// Adds brokers that are not active to the list, where a client would not survive their absence.
+/// Adds inactive brokers to the broker list where omitting them would break a client: recently fenced brokers
+/// if `list_fenced` is set, and this broker if the list is empty.
 fn add_absent_brokers(
     broker: &Access,
     image: &MetadataImage,
@@ -65,7 +70,8 @@ fn add_absent_brokers(
         absent = broker.presence().away_for_less_than(librdkafka::STILL_LISTED, broker.clock().mono());
     }
     if listed.is_empty() {
-        // All brokers are fenced or stopping. A client that is told of none forgets where to ask again (librdkafka#5301).
+        // All brokers are fenced or stopping. A client that receives an empty list forgets all broker addresses
+        // (librdkafka#5301).
         absent.push(broker.id());
     }
     for id in absent {
@@ -103,14 +109,16 @@ fn answer(
     answer
 }
 
-/// A topic that the client may not describe is left out of a list. If it was named, the answer is the same whether it exists or not.
+/// Removes from a Metadata response what the client may not see. A topic that the client may not describe is
+/// omitted from a listing. If the request names such a topic, the error is the same whether or not the topic
+/// exists.
 fn hide(
     broker: &Access,
     request: &MetadataRequest,
     MetadataAnswer { response, auto_create }: &mut MetadataAnswer,
 ) {
     broker.narrow(&mut response.cluster_authorized_operations, Resource::CLUSTER);
-    // The answer has these in the same order.
+    // The response lists the distinct requested topics in request order.
     let mut seen = SortedSet::new();
     let mut named =
         request.topics.iter().flatten().filter(|wanted| seen.insert((&wanted.name, wanted.topic_id)));
@@ -135,12 +143,12 @@ fn hide(
     });
 }
 
-/// Serves DescribeTopicPartitions (KIP-966).
+/// Handles DescribeTopicPartitions (KIP-966).
 pub(super) fn describe_topic_partitions(call: Call<'_>, mut request: DescribeTopicPartitionsRequest) {
     let (broker, metadata) = (call.broker, call.metadata());
     let (image, mut denied) = (metadata.image(), Vec::new());
     if broker.is_restricted() {
-        // Hidden topics go before the page is cut, so that no cursor names one.
+        // Remove unauthorized topics before pagination, so that no cursor reveals their names.
         if request.topics.is_empty() {
             request.topics.extend(
                 image

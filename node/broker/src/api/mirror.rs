@@ -1,7 +1,9 @@
-//! Mirror: the request of `highwater mirror`, on the active controller.
+//! The handler for Mirror, Highwater's own request that `highwater mirror` sends. It runs on the active
+//! controller.
 //!
-//! A mirror creates topics and ACLs, and makes the nodes connect to any address. So a change needs the rights `alter` and
-//! `alter-configs` on the cluster. The status names topics and groups, and needs `describe` on the cluster.
+//! A mirror creates topics and ACLs, and makes the nodes connect to an arbitrary address. A change therefore
+//! needs the permissions `alter` and `alter-configs` on the cluster. The status names topics and groups, and
+//! needs `describe` on the cluster.
 
 use super::authorization::Operation::{Alter, AlterConfigs, Describe};
 use super::authorization::lacks;
@@ -15,7 +17,7 @@ use std::time::Duration;
 const KEY: i16 = MirrorRequest::KEY;
 const VERSION: i16 = MirrorRequest::VERSION;
 
-/// What connections let through.
+/// The versions of the Mirror request that connections accept.
 pub(super) const RANGE: ApiRange = ApiRange {
     api_key: KEY,
     version_min: VERSION,
@@ -24,11 +26,11 @@ pub(super) const RANGE: ApiRange = ApiRange {
     flexible_min: i16::MAX,
 };
 
-/// What ApiVersions tells our own clients.
+/// The entry for the Mirror request in ApiVersions responses to Highwater's own clients.
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
-/// Serves Mirror.
+/// Handles Mirror.
 pub(super) fn handle(call: Call<'_>) {
     let Some(call) = call.unless_active() else { return };
     let request = match MirrorRequest::from_bytes(&call.raw.body, VERSION) {

@@ -1,7 +1,9 @@
-//! Request handlers: from decoded requests to answers, one file per family.
+//! Handlers for Kafka requests, with one module per family of APIs. [`NodeService`] decodes each request and
+//! dispatches it to its handler.
 //!
-//! Handlers run on the connection's own task and never block. Whatever cannot be answered at once (a fetch that
-//! waits, a join, a commit to be made durable) keeps its [`Responder`] and is answered by whoever finishes it.
+//! Handlers run on the connection's own task and never block. A request that cannot be answered immediately (a
+//! waiting fetch, a join, a commit that must become durable) keeps its [`Responder`], and the component that
+//! completes the request sends the response.
 
 mod authorization;
 mod bounds;
@@ -64,31 +66,32 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// What the node keeps for a connection.
+/// The broker's state for one client connection.
 #[derive(Debug)]
 pub struct ConnState {
-    /// Who the client is; of a forwarded request, who it is to the node that it is connected to.
+    /// The client's principal. For a forwarded request, this is the principal that the forwarding node
+    /// authenticated.
     pub principal: Arc<str>,
-    /// What it may do; `None` if everything.
+    /// The principal's permissions, or `None` if no ACL restricts the principal.
     rights: Option<Arc<Rights>>,
-    /// Its logins, on a listener with SASL.
+    /// The SASL authentication state. Present only on a listener that uses SASL.
     session: Option<Box<Session>>,
-    /// For whom a node's own client speaks, if for a person in the web UI.
+    /// The user on whose behalf a node's internal client sends requests, for example a user of the web UI.
     person: Option<Person>,
     audit: audit::History,
-    /// The client's own name and version (KIP-511), if it told.
+    /// The client's software name and version (KIP-511), if the client sent them in ApiVersions.
     pub software: Option<(String, String)>,
-    /// What the bugs of its version of librdkafka need.
+    /// The state of the workarounds for bugs in the client's version of librdkafka.
     workarounds: librdkafka::Workarounds,
-    /// What the client has produced while the device could not keep up.
+    /// Slows this connection's produce requests down while the disk cannot keep up.
     pace: Pace,
-    /// Produce requests that were read together, until the last of them is checked.
+    /// Produce requests that were read together. They stay queued until the last one has been validated.
     produces: produce::ProduceQueue,
-    /// Fetches that wait; they end with the connection.
+    /// The connection's waiting fetch requests, which are cancelled when the connection closes.
     fetches: Vec<Arc<fetch::Pending>>,
-    /// The same of share groups.
+    /// The connection's waiting ShareFetch requests, which are cancelled when the connection closes.
     share_fetches: Vec<Arc<share::Pending>>,
-    /// Share sessions that end with the connection.
+    /// The share sessions that end when this connection closes.
     share_sessions: Vec<ShareSessionKey>,
 }
 
@@ -123,7 +126,7 @@ impl ConnState {
         self.principal = principal;
     }
 
-    /// Who sends a request, for the audit log.
+    /// Returns the sender of a request, as the audit log records it.
     fn actor(&self, conn: &ConnInfo, header: &RequestHeader) -> Actor {
         match &self.person {
             Some(person) => person.actor(),
@@ -131,7 +134,7 @@ impl ConnState {
         }
     }
 
-    /// Keeps a waiting fetch alive until it is answered or the connection ends.
+    /// Keeps a waiting fetch alive until it is answered or the connection closes.
     fn remember_fetch(&mut self, pending: Arc<fetch::Pending>) {
         self.fetches.retain(|fetch| !fetch.is_over());
         self.fetches.push(pending);
@@ -139,59 +142,64 @@ impl ConnState {
 }
 
 impl ConnState {
-    /// As [`ConnState::remember_fetch`], for one of a share group.
+    /// Keeps a waiting ShareFetch request alive until it is answered or the connection closes.
     fn remember_share_fetch(&mut self, pending: Arc<share::Pending>) {
         self.share_fetches.retain(|fetch| !fetch.is_over());
         self.share_fetches.push(pending);
     }
 
-    /// Answers leave in the order of their requests: one of a share group that waits for records holds up the next.
+    /// Makes the waiting ShareFetch requests respond early. Responses are sent in request order, so a share
+    /// fetch that waits for records would delay the next response.
     fn hurry_share_fetches(&mut self) {
         self.share_fetches.iter().for_each(|fetch| fetch.hurry());
         self.share_fetches.retain(|fetch| !fetch.is_over());
     }
 }
 
-/// One request on its way through a handler.
+/// The context that a handler receives with one request: the caller, the connection, the responder and access
+/// to the broker.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
-    /// The broker that serves it, behind its doors.
+    /// Access to the broker, restricted by the caller's permissions.
     broker: &'a Access,
-    /// The connection on which it came.
+    /// The connection on which the request arrived.
     pub(crate) conn: &'a mut ConnCtx<ConnState>,
-    /// Who sends it.
+    /// The client that sent the request.
     pub(crate) caller: Caller,
-    /// When its last byte was read.
+    /// The time at which the request's last byte was read.
     pub(crate) received_at: Instant,
-    /// Where the answer goes.
+    /// Sends the response to this request.
     pub(crate) responder: Responder,
-    /// The request as it came.
+    /// The request's header and undecoded body.
     raw: &'a Raw,
 }
 
 impl Call<'_> {
-    /// When a request that names a time-out is answered at the latest; 0 and less are at once.
+    /// Converts the request's `timeout_ms` into the deadline for its response. A timeout of zero or less
+    /// expires immediately.
     fn deadline(&self, timeout_ms: i32) -> Instant {
         self.received_at + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
     }
 
-    /// Refuses all that an administrative request names.
+    /// Rejects an administrative request by responding with the same error for every resource that it names.
     fn refuse(self, code: ErrorCode, why: impl Into<String>) {
         self.responder.refuse_all(&self.raw.body, &forward::RequestRefusal::new(code, why));
     }
 
-    /// Whether the request came in on a listener for clients of this node.
+    /// Whether the request came directly from a client, that is, neither forwarded nor through the peer
+    /// listener.
     fn is_of_client(&self) -> bool {
         self.responder.is_client() && self.listener() != PEER_LISTENER
     }
 
-    /// The listener on which the request came: addresses in the answer are those of the same one.
+    /// Returns the name of the listener on which the request arrived. Broker addresses in the response must
+    /// belong to the same listener.
     pub(crate) fn listener(&self) -> &str {
         &self.conn.info.listener
     }
 }
 
-/// Serves a node's clients.
+/// The service that the network server calls to handle a node's client connections and requests.
 #[derive(Debug)]
 pub struct NodeService {
     node: Arc<Node>,
@@ -199,7 +207,7 @@ pub struct NodeService {
 }
 
 impl NodeService {
-    /// A service in front of `node`.
+    /// Creates a service that handles requests with `node`.
     pub fn new(node: Arc<Node>) -> Self {
         let kafkas = ApiTable::served();
         let table = ApiTable::new(kafkas.ranges().iter().copied().chain([
@@ -210,7 +218,8 @@ impl NodeService {
         Self { node, table: Arc::new(table) }
     }
 
-    /// The registry's request is not Kafka's, and no handler with doors serves it.
+    /// Handles a SchemaRegistry request. This API is Highwater's own and bypasses [`BrokerAccess`], because the
+    /// registry does its own authorization.
     fn handle_schemas(&self, conn: &mut ConnCtx<ConnState>, request: Request, replies: &ReplyQueue) {
         let received_at = request.received_at + self.node.clock().skipped();
         if let Some(session) = &mut conn.state.session
@@ -232,9 +241,10 @@ impl NodeService {
             return self.handle_schemas(conn, request, replies);
         }
         let Request { slot, header, body, received_at, .. } = request;
-        // The connection has stamped it by the machine's clock.
+        // The connection took the timestamp from the system clock, so add the time that the node's clock has
+        // skipped.
         let received_at = received_at + self.node.clock().skipped();
-        let key = forward::key_of(header.api_key).expect("the table offers declared keys only");
+        let key = forward::key_of(header.api_key).expect("the API table contains only declared keys");
         let shape =
             ResponseHeader { key, version: header.api_version, correlation_id: header.correlation_id };
         self.node.counters().count_request(key);
@@ -279,7 +289,7 @@ impl NodeService {
 
 impl forward::Serve for Node {
     fn serve(self: Arc<Self>, conn: ConnInfo, principal: &str, request: &Raw, responder: Responder) {
-        // The other node vouches for its client.
+        // The forwarding node has already authenticated the client.
         let state = ConnState::of(&self, &conn, principal);
         let mut conn = ConnCtx::new(conn, state);
         let now = self.clock().mono();
@@ -290,7 +300,8 @@ impl forward::Serve for Node {
     }
 }
 
-/// Carries out one request, of a client or of another node for its client.
+/// Decodes one request and dispatches it to its handler. The request comes directly from a client, or from
+/// another node that forwards it.
 fn serve(
     node: &Arc<Node>,
     conn: &mut ConnCtx<ConnState>,
@@ -325,9 +336,9 @@ fn serve(
     match RequestBody::decode(&mut reader, key, version) {
         Ok(body) => {
             if reader.remaining() > 0 {
-                // librdkafka has sent a byte too many; Kafka tolerates it as well.
+                // librdkafka has been seen to send an extra byte. Kafka tolerates trailing bytes too.
                 let bytes = reader.remaining();
-                tracing::debug!(api = key.name(), version, bytes, "bytes after the request");
+                tracing::debug!(api = key.name(), version, bytes, "trailing bytes after the request body");
             }
             if !node.presence().is_let_in() && call.is_of_client() && !starting::is_answered(key, &body) {
                 return call.responder.refuse(starting::reason(node.controller().active_controller()));
@@ -374,7 +385,7 @@ impl Service for NodeService {
 
     fn connected(&self, conn: &ConnInfo, replies: &ReplyQueue) -> ConnState {
         self.node.counters().connections.fetch_add(1, Relaxed);
-        // Whoever has got past the listener for nodes can do everything anyway.
+        // A connection that the peer listener has accepted belongs to a node, which has all permissions anyway.
         if &*conn.listener == PEER_LISTENER {
             return ConnState::of(&self.node, conn, NODE);
         }
@@ -399,7 +410,8 @@ impl Service for NodeService {
         for request in batch {
             self.handle_one(conn, request, replies);
         }
-        // Requests of other APIs have not overtaken them: `holds_back` keeps those until the produces are answered.
+        // No request of another API can have overtaken the queued produce requests: `ordering_barrier` delays
+        // such requests until the produce requests are answered.
         conn.state.produces.append();
     }
 
@@ -417,13 +429,14 @@ impl Service for NodeService {
     }
 }
 
-/// Which later requests of a connection wait for the answer to this one, so that they see its effect.
+/// Returns which later requests on the connection must wait for the response to a request of API `key`, so that
+/// they observe its effect.
 ///
-/// Requests about groups and their offsets hold back nothing: a coordinator answers them in order, from what it has decided,
-/// once that is committed.
+/// Group and offset requests delay no other requests. Their coordinator answers them in order from its own
+/// decisions, once those are committed.
 const fn holds_back(key: ApiKey) -> HoldsBack {
     match key {
-        // A search by time runs on a worker, and must not see what later requests write or delete.
+        // A search by timestamp runs on a worker, and must not see what later requests write or delete.
         ApiKey::Produce | ApiKey::ListOffsets => HoldsBack::OtherApis,
         ApiKey::DeleteRecords | ApiKey::SaslAuthenticate => HoldsBack::Everybody,
         _ if forward::is_for_controller(key) => HoldsBack::Everybody,
@@ -431,8 +444,8 @@ const fn holds_back(key: ApiKey) -> HoldsBack {
     }
 }
 
-/// Whether the controller plans metadata records for this request. A change of voters has its own deadline, and DescribeQuorum
-/// changes nothing.
+/// Whether the controller plans metadata records for requests of API `key`. Excludes voter changes, which have
+/// their own deadline, and DescribeQuorum, which changes nothing.
 const fn is_planned(key: ApiKey) -> bool {
     forward::is_for_controller(key)
         && !matches!(key, ApiKey::DescribeQuorum | ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter)
@@ -513,7 +526,8 @@ fn dispatch(call: Call<'_>, body: RequestBody) {
     }
 }
 
-/// ApiVersions (18): what is served, and who asks (KIP-511).
+/// Handles ApiVersions (18): returns the supported APIs and records the client's software name and version
+/// (KIP-511).
 fn api_versions(call: Call<'_>, request: ApiVersionsRequest) {
     let version = call.responder.version();
     let is_ours = request.client_software_name == SchemaRegistryRequest::SOFTWARE;
@@ -533,7 +547,8 @@ fn api_versions(call: Call<'_>, request: ApiVersionsRequest) {
     call.responder.send(&answer);
 }
 
-/// What Kafka takes for a client's name or version: it becomes a metric's label.
+/// Whether Kafka would accept `text` as a client software name or version. The format is restricted because the
+/// text becomes a metric label.
 fn is_software_name(text: &str) -> bool {
     let edge = |c: char| c.is_ascii_alphanumeric();
     text.starts_with(edge) && text.ends_with(edge) && text.chars().all(|c| edge(c) || matches!(c, '-' | '.'))

@@ -1,7 +1,8 @@
-//! ListOffsets (2) and OffsetForLeaderEpoch (23): where times and epochs are in a log.
+//! Handlers for ListOffsets (2) and OffsetForLeaderEpoch (23), which find the offset of a timestamp or of a
+//! leader epoch's end.
 //!
-//! A search by time may need the object store. The request starts all such searches, and then gives its worker back until the
-//! store has answered or its time is over (KIP-1075).
+//! A search by timestamp may need the object store. The request starts all such searches, and then releases its
+//! worker until the store responds or the request times out (KIP-1075).
 
 use super::{Call, Responder};
 use crate::api::authorization::Access;
@@ -30,13 +31,15 @@ use highwater_tier::cold::{Goal, TimeSearch};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The special timestamp that asks for the record with the largest one (KIP-734).
+/// The special ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 
-/// The age of a cold record is not worth a longer wait: somebody looks at a screen.
+/// How long a ListOffsets request waits for the object store if it needs only the age of a cold record. The
+/// wait is short because an interactive user is waiting.
 const AGE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Answers ListOffsets. A request that needs more than the ends of logs is answered by a worker, which may wait for a disk.
+/// Handles ListOffsets. A request that needs more than the logs' start and end offsets runs on a read worker,
+/// which may block on the disk.
 pub(super) fn list(call: Call<'_>, request: ListOffsetsRequest) {
     let asked = || request.topics.iter().flat_map(|topic| &topic.partitions);
     let searches = asked().any(|asked| asked.timestamp >= 0 || asked.timestamp == MAX_TIMESTAMP);
@@ -54,45 +57,49 @@ pub(super) fn list(call: Call<'_>, request: ListOffsetsRequest) {
     listing.finish(Ok(()));
 }
 
-/// A ListOffsets request that is answered one partition at a time.
+/// A ListOffsets request in progress. Each step resolves one partition.
 struct Listing {
     broker: Access,
     responder: Responder,
     request: ListOffsetsRequest,
-    /// The answers so far. The last topic may lack partitions.
+    /// The response built so far. The last topic may still lack partitions.
     topics: Vec<ListOffsetsTopicResponse>,
-    /// The partitions that the last topic names more than once.
+    /// The partition indexes that occur more than once in the current topic of the request.
     doubled: SortedSet<i32>,
-    /// What is left of [`BATCHES_ASKED_MAX`].
+    /// The part of the request's budget of batch header reads, [`BATCHES_ASKED_MAX`], that is still unused.
     batches: usize,
-    /// Until then it waits for the object store.
+    /// The time at which the request stops waiting for the object store.
     deadline: Instant,
-    /// The partitions that wait for the object store, by the index of their watch. Their answers so far are those for a timeout.
+    /// The partitions that are waiting for the object store, keyed by watch index. Until they are resolved,
+    /// their entries in the response hold a timeout error.
     waiting: SortedMap<usize, (Place, TimeSearch)>,
     watch_last: usize,
-    /// Present once a partition has had to wait.
+    /// The receiver of watch and timer events. Created when the first partition has to wait for the object
+    /// store.
     wakes: Option<Arc<Wakes>>,
 }
 
-/// Where a partition stands in request and answer.
+/// The indexes of a topic and one of its partitions, in both the ListOffsets request and the response.
 #[derive(Clone, Copy)]
 struct Place {
     topic: usize,
     partition: usize,
 }
 
-/// A partition, and the read of the object store that its answer waits for.
+/// A partition, and the object store read that must complete before the partition's offset can be returned.
 type Awaiting = (Arc<Partition>, Goal);
 
-/// Hears of the object store's answers and of the deadline.
+/// Resumes a parked ListOffsets request when an object store read completes, and sends its response when the
+/// deadline expires.
 #[derive(Default)]
 struct Wakes(Mutex<WakesInner>);
 
 #[derive(Default)]
 struct WakesInner {
-    /// The watches that have fired.
+    /// The indexes of the watches that have fired and have not been processed yet.
     fired: Vec<usize>,
-    /// The request, while no worker has it. It and this keep each other alive until the next wake or the deadline.
+    /// The request while it is not running on a worker. The request and the waker keep each other alive until
+    /// the next watch fires or the deadline expires.
     parked: Option<Listing>,
     is_late: bool,
     is_timer_armed: bool,
@@ -138,7 +145,8 @@ impl Listing {
         }
     }
 
-    /// The answer for one partition. If that has to wait for the object store, it is the one for a timeout.
+    /// Returns the response entry for one partition. If the lookup needs the object store, registers a watch
+    /// and returns a timeout error as a placeholder.
     fn list(&mut self, place: Place, mut search: TimeSearch) -> ListOffsetsPartitionResponse {
         let index = self.request.topics[place.topic].partitions[place.partition].partition_index;
         let (answer, awaiting) =
@@ -146,7 +154,7 @@ impl Listing {
         let Some((partition, goal)) = awaiting else { return answer };
         self.watch_last += 1;
         let wakes = self.wakes.get_or_insert_default().clone();
-        // The watch needs no removal: the store's answer or failure ends it.
+        // The watch needs no removal: it ends when the store read completes or fails.
         if let Err(code) = partition.watch_store(goal, Waiter::Fetch(wakes, self.watch_last)) {
             return refusal(index, code);
         }
@@ -199,7 +207,8 @@ impl Listing {
         Ok((answer, goal.flatten().map(|goal| (partition, goal))))
     }
 
-    /// Lists a partition again whose watch has fired. Returns whether there was one.
+    /// Retries the lookup of one partition whose watch has fired. Returns `false` if no watch has fired or the
+    /// deadline has expired.
     fn list_woken(&mut self) -> bool {
         let Some(wakes) = &self.wakes else { return false };
         let mut inner = wakes.0.lock();
@@ -212,7 +221,8 @@ impl Listing {
         true
     }
 
-    /// Waits without a worker.
+    /// Releases the worker and stores the request in `waker` until a watch fires or the deadline expires. If
+    /// either has already happened, resumes or responds immediately.
     fn park(self, wakes: &Arc<Wakes>) {
         let mut inner = wakes.0.lock();
         if !std::mem::replace(&mut inner.is_timer_armed, true) {
@@ -239,7 +249,7 @@ impl Listing {
         self.responder.send(&ListOffsetsResponse { topics: self.topics, ..Default::default() });
     }
 
-    /// Begins the answer for the next topic. Returns whether there is one.
+    /// Starts the response entry for the request's next topic. Returns `false` if no topic remains.
     fn next_topic(&mut self) -> bool {
         let Some(topic) = self.request.topics.get(self.topics.len()) else { return false };
         let mut seen = SortedSet::new();
@@ -274,7 +284,7 @@ impl Steps for Listing {
     }
 
     fn finish(self, outcome: Result<(), Unfinished>) {
-        assert_eq!(outcome, Ok(()), "reads have no bounds");
+        assert_eq!(outcome, Ok(()), "read jobs have no limits");
         match self.wakes.clone() {
             Some(wakes) if !self.waiting.is_empty() => self.park(&wakes),
             _ => self.send(),
@@ -293,15 +303,16 @@ fn refusal(partition_index: i32, error_code: ErrorCode) -> ListOffsetsPartitionR
     }
 }
 
-/// What a share group does with a partition; `None` if nobody wants to know, or none of its members reads here.
+/// Returns a share group's statistics for a partition. Returns `None` if the request names no group, the client
+/// may not describe the group, or the group does not read the partition on this broker.
 fn share_figures(broker: &Access, group: &str, partition: TopicPartition) -> Option<SharePartitionFigures> {
     let cell = (!group.is_empty() && broker.allows(Describe, Resource::group(group)))
         .then(|| broker.shares().known_cell(group, partition))??;
     cell.figures().map(|figures| told_figures(&figures))
 }
 
-/// Special timestamps came one by one: −3 with version 7 (KIP-734), −4 with 8 (KIP-405), −5 with 9 (KIP-1005), −6 with
-/// 11 (KIP-1023).
+/// Whether ListOffsets `version` supports `timestamp`. The special timestamps were added over time: -3 in
+/// version 7 (KIP-734), -4 in 8 (KIP-405), -5 in 9 (KIP-1005) and -6 in 11 (KIP-1023).
 const fn is_served(timestamp: i64, version: i16) -> bool {
     match timestamp {
         MAX_TIMESTAMP => version >= 7,
@@ -312,7 +323,7 @@ const fn is_served(timestamp: i64, version: i16) -> bool {
     }
 }
 
-/// Answers OffsetForLeaderEpoch.
+/// Handles OffsetForLeaderEpoch.
 pub(super) fn for_leader_epoch(call: Call<'_>, request: OffsetForLeaderEpochRequest) {
     let broker = call.broker.widened(ClusterAction);
     let mut topics = Vec::with_capacity(request.topics.len());

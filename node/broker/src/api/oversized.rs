@@ -1,5 +1,6 @@
-//! Batches above `max.message.bytes` in produce requests that still come in: all but their headers are dropped on the way, as
-//! the header alone is enough to refuse them ([`highwater_core::batch::validate`]).
+//! Discards batches above `max.message.bytes` while a produce request is still being received. Only the header
+//! of such a batch is kept, because the header is enough to reject the batch
+//! ([`highwater_core::batch::validate`]).
 
 use crate::node::Node;
 use highwater_core::batch::HEADER_BYTES;
@@ -10,16 +11,17 @@ use highwater_protocol::topics::TopicRef;
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-/// One request.
+/// A filter that strips the oversized batches of one incoming produce request down to their headers.
 pub(super) struct OversizedBatches {
     node: Arc<Node>,
     request: IncomingProduce,
-    /// The limit of a topic without settings of its own: that of partitions which are not here, or not yet.
+    /// The default `max.message.bytes`, computed on first use. It applies to partitions that this node does not
+    /// host, or does not host yet.
     default_max: OnceCell<i32>,
 }
 
 impl OversizedBatches {
-    /// A produce request of this version begins.
+    /// Creates the filter for a produce request of API version `version` that has started to arrive.
     pub(super) fn new(node: Arc<Node>, version: i16) -> Self {
         Self { node, request: IncomingProduce::new(version), default_max: OnceCell::new() }
     }

@@ -1,21 +1,22 @@
-//! Holds a producer's connection to a rate while the device cannot keep up.
+//! Limits the rate of a producer's connection while the disk cannot keep up.
 
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// Shorter pauses than a clock can measure out wait for the next one.
+/// The shortest pause. Timers cannot measure a shorter pause, so its time is carried over to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// What a producer has brought, as the time that its bytes are worth. Time that passes pays for it, so a small producer never
-/// pauses beside large ones.
+/// Paces one producer. Each write adds a debt, measured as the time that its bytes cost, and elapsed time
+/// repays the debt. A small producer therefore never pauses because of large ones.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     paid_at: Instant,
 }
 
 impl Pace {
-    /// Counts bytes that are worth so much time. How long the producer is to pause, if at all.
+    /// Adds `cost`, the time charged for the bytes just produced, to the producer's debt. Returns how long the
+    /// producer must pause, or `None` if the debt is below [`PAUSE_MIN`].
     pub(super) fn brought(&mut self, now: Instant, worth: Duration) -> Option<Duration> {
         self.paid_at = (self.paid_at.max(now) + worth).min(now + PAUSE_MAX);
         let ahead = Duration::from_nanos(self.paid_at.as_nanos() - now.as_nanos());

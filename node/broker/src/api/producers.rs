@@ -1,4 +1,5 @@
-//! InitProducerId (22) and DescribeProducers (61): who produces idempotently.
+//! Handlers for InitProducerId (22) and DescribeProducers (61), which allocate producer ids and report the
+//! state of idempotent producers.
 
 use super::{Call, transactions};
 use crate::api::authorization::Operation::Read;
@@ -10,7 +11,8 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 
-/// Gives an idempotent producer its id (KIP-98). A transactional one gets it from its coordinator.
+/// Handles InitProducerId. An idempotent producer gets its id from this broker (KIP-98), and a transactional
+/// producer from its coordinator.
 pub(super) fn init_producer_id(call: Call<'_>, request: &InitProducerIdRequest) {
     let refused = |error_code| InitProducerIdResponse {
         error_code,
@@ -34,7 +36,7 @@ pub(super) fn init_producer_id(call: Call<'_>, request: &InitProducerIdRequest) 
     call.responder.send(&response);
 }
 
-/// Tells the producers that partitions remember (KIP-664).
+/// Handles DescribeProducers: returns the producer state of each requested partition (KIP-664).
 pub(super) fn describe(call: Call<'_>, request: DescribeProducersRequest) {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {

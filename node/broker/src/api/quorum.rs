@@ -1,5 +1,6 @@
-//! DescribeQuorum (55), AddRaftVoter (80), RemoveRaftVoter (81): the metadata quorum as operators see and change it
-//! (KIP-595, KIP-853). Served by the active controller, to which every other node forwards them.
+//! Handlers for DescribeQuorum (55), AddRaftVoter (80) and RemoveRaftVoter (81), with which operators inspect
+//! and change the metadata quorum (KIP-595, KIP-853). They run on the active controller; other nodes forward
+//! these requests to it.
 
 use super::Call;
 use crate::api::authorization::Access;
@@ -16,7 +17,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 use std::time::Duration;
 
-/// Serves DescribeQuorum. There is one topic to ask for, and it has one partition.
+/// Handles DescribeQuorum. Only partition 0 of the metadata topic can be described.
 pub(super) fn describe(call: Call<'_>, request: &DescribeQuorumRequest) {
     let Some((call, cluster)) = call.cluster(Describe) else { return };
     let controller = cluster.controller();
@@ -91,7 +92,7 @@ fn nodes(voters: &VoterSet) -> Vec<QuorumNode> {
     voters.iter().map(node).collect()
 }
 
-/// Why voters stay as they are, in Kafka's words.
+/// Converts a failed change of voter `id` into Kafka's error code and a message.
 fn refusal(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
     match error {
         VoterChangeError::NotLeader => {
@@ -111,31 +112,33 @@ fn refusal(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
         VoterChangeError::Unknown => {
             (ErrorCode::VoterNotFound, format!("no voter has the id {id} and this directory id"))
         }
-        // Kafka finds no set of voters without it.
+        // Kafka also reports VOTER_NOT_FOUND, because no voter set exists without the last voter.
         VoterChangeError::LastVoter => {
             (ErrorCode::VoterNotFound, format!("node {id} is the last voter and cannot be removed"))
         }
     }
 }
 
-/// The other cluster that a request is meant for, if it is.
+/// Whether the request's `cluster_id` names a different cluster than this one.
 fn is_foreign(broker: &Access, cluster_id: Option<&String>) -> bool {
     cluster_id.is_some_and(|asked| broker.metadata().image().cluster_id().is_some_and(|own| own != asked))
 }
 
-/// Whether id and directory can be those of a voter.
+/// Whether a node id and a directory id are valid as a voter's key.
 fn is_voter_key(id: i32, directory_id: Uuid) -> bool {
     id >= 0 && directory_id != Uuid::default()
 }
 
-/// How long a new voter may take to catch up: what the request allows, but not until a forwarded request is given up.
+/// Returns how long a new voter may take to catch up: the request's timeout, capped so that the wait ends
+/// before a forwarded request would time out.
 fn wait_max(broker: &Access, timeout_ms: i32) -> Duration {
     let forwarded_ms = broker.broker_config().request_timeout_ms / 5 * 4;
     Duration::from_millis(u64::try_from(timeout_ms.min(forwarded_ms)).unwrap_or(0))
 }
 
-/// Serves AddRaftVoter. Listeners that are not given are those with which the node has registered. The new voter is
-/// waited for until it has caught up, or the request's time is over.
+/// Handles AddRaftVoter. The voter's endpoint is the peer listener with which the node has registered; the
+/// request's listeners are used only if there is no such endpoint. The response waits until the new voter has
+/// caught up or the request times out.
 pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
     let Some((call, cluster)) = call.cluster(Alter) else { return };
     let responder = call.responder;
@@ -188,7 +191,7 @@ pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
     });
 }
 
-/// Serves RemoveRaftVoter.
+/// Handles RemoveRaftVoter.
 pub(super) fn remove_voter(call: Call<'_>, request: &RemoveRaftVoterRequest) {
     let Some((call, cluster)) = call.cluster(Alter) else { return };
     let responder = call.responder;

@@ -1,18 +1,18 @@
-//! DescribeClientQuotas (48) and AlterClientQuotas (49) (KIP-546).
+//! Handlers for DescribeClientQuotas (48) and AlterClientQuotas (49) (KIP-546).
 
 use super::Call;
 use crate::api::authorization::Operation::{AlterConfigs, DescribeConfigs};
 use highwater_core::metadata::answer_client_quotas;
 use highwater_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
-/// Serves DescribeClientQuotas.
+/// Handles DescribeClientQuotas.
 pub(super) fn describe(call: Call<'_>, request: &DescribeClientQuotasRequest) {
     let Some((call, cluster)) = call.cluster(DescribeConfigs) else { return };
     let image = cluster.metadata().image();
     call.responder.send(&answer_client_quotas(&image, request));
 }
 
-/// Serves AlterClientQuotas.
+/// Handles AlterClientQuotas.
 pub(super) fn alter(call: Call<'_>, request: AlterClientQuotasRequest) {
     let Some((call, cluster)) = call.cluster(AlterConfigs) else { return };
     cluster.metadata().plan(call.responder, |controller, _| controller.plan_alter_client_quotas(&request));

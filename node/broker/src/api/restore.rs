@@ -1,7 +1,9 @@
-//! Restore: the request of `highwater restore` and `highwater backup`, on the active controller.
+//! The handler for Restore, Highwater's own request that `highwater restore` and `highwater backup` send. It
+//! runs on the active controller.
 //!
-//! It brings users, ACLs, quotas and settings, so it needs the rights `alter` and `alter-configs` on the cluster. Whoever has the
-//! first can grant themselves every other right. A look at the backups needs only `describe`.
+//! A restore installs users, ACLs, quotas and settings, so it needs the permissions `alter` and `alter-configs`
+//! on the cluster. A principal with `alter` can grant itself every other permission anyway. Reading the backup
+//! status needs only `describe`.
 
 use super::authorization::Operation::{Alter, AlterConfigs, Describe};
 use super::authorization::{Cluster, lacks};
@@ -18,7 +20,7 @@ use std::time::Duration;
 const KEY: i16 = RestoreRequest::KEY;
 const VERSION: i16 = RestoreRequest::VERSION;
 
-/// What connections let through.
+/// The versions of the Restore request that connections accept.
 pub(super) const RANGE: ApiRange = ApiRange {
     api_key: KEY,
     version_min: VERSION,
@@ -27,14 +29,15 @@ pub(super) const RANGE: ApiRange = ApiRange {
     flexible_min: i16::MAX,
 };
 
-/// What ApiVersions tells our own clients.
+/// The entry for the Restore request in ApiVersions responses to Highwater's own clients.
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
-/// A voter that has not fetched for so long does not run.
+/// A voter that has not fetched within this time counts as not running.
 const VOTER_SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Serves Restore.
+/// Handles Restore. The request carries a backup command, the metadata to restore, or an empty payload that
+/// asks for a summary of this cluster.
 pub(super) fn handle(call: Call<'_>) {
     let Some(call) = call.unless_active() else { return };
     let door = |operation| {
@@ -90,7 +93,8 @@ pub(super) fn handle(call: Call<'_>) {
     );
 }
 
-/// The restoration of a request, unless it would lock its sender out.
+/// Decodes the metadata to restore. Returns an error response if the payload is too large or malformed, or if
+/// its ACLs would remove the sender's own permissions on the cluster.
 fn read(call: &Call<'_>, request: &RestoreRequest) -> Result<Restoration, RestoreResponse> {
     let bytes = request.restoration.len();
     if bytes > RESTORATION_BYTES_MAX {
@@ -115,8 +119,11 @@ fn read(call: &Call<'_>, request: &RestoreRequest) -> Result<Restoration, Restor
     Ok(restoration)
 }
 
+/// Responds with a summary of this cluster as the target of a restore, including the store's ownership marker
+/// and the absent nodes.
 fn survey(cluster: Cluster<'_>, responder: Responder) {
-    // The command may just have claimed the store. It asks again until this node has seen that.
+    // The command may just have written the store's ownership marker. It repeats the request until this node
+    // has seen the marker.
     cluster.bucket().look_again();
     let claim = cluster
         .bucket()
@@ -136,10 +143,11 @@ fn survey(cluster: Cluster<'_>, responder: Responder) {
     );
 }
 
-/// The voters that do not run. One that has never started is not among the registered brokers, but may be meant as one.
+/// Returns the voters that are not running. A voter that has never started is not among the registered brokers,
+/// but may be intended as a broker.
 fn silent_voters(cluster: Cluster<'_>) -> Vec<BrokerId> {
     let voters = cluster.controller().status().map(|status| status.voters).unwrap_or_default();
-    // The leader of the quorum reports the present time for itself.
+    // The quorum leader reports the current time as its own fetch time.
     let Some(now) = voters.iter().filter_map(|voter| voter.fetched_at).max() else { return Vec::new() };
     let silent =
         voters.iter().filter(|voter| voter.fetched_at.is_none_or(|at| now.since(at) > VOTER_SILENCE_MAX));

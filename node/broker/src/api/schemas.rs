@@ -1,4 +1,5 @@
-//! SchemaRegistry: the registry's REST API on a connection of Kafka's protocol. The registry itself checks the user's rights.
+//! The handler for SchemaRegistry, Highwater's own request that carries the registry's REST API over a Kafka
+//! connection. The registry checks the user's permissions itself.
 
 use crate::audit::Actor;
 use crate::schemas::{SchemaCall, Schemas};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 const KEY: i16 = SchemaRegistryRequest::KEY;
 const VERSION: i16 = SchemaRegistryRequest::VERSION;
 
-/// What connections let through.
+/// The versions of the SchemaRegistry request that connections accept.
 pub(super) const RANGE: ApiRange = ApiRange {
     api_key: KEY,
     version_min: VERSION,
@@ -19,11 +20,12 @@ pub(super) const RANGE: ApiRange = ApiRange {
     flexible_min: i16::MAX,
 };
 
-/// What ApiVersions tells our own clients.
+/// The entry for the SchemaRegistry request in ApiVersions responses to Highwater's own clients.
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
-/// Serves a request of a client that has logged in, if it has to.
+/// Handles a SchemaRegistry request. The client must already be authenticated if its listener requires
+/// authentication.
 pub(super) fn handle(
     schemas: &Arc<Schemas>,
     principal: Arc<str>,

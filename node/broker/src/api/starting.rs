@@ -1,35 +1,38 @@
-//! What a broker answers before the controller has let it in.
+//! Decides which requests a starting broker answers before the controller has admitted it to the cluster.
 //!
-//! Its metadata may be as old as its disk: they name no brokers, old leaders, or not a topic that exists. Clients believe such answers,
-//! and librdkafka then forgets all its addresses (librdkafka#5301). So the broker closes their connections, and they ask another
-//! broker or come again, as with a Kafka broker whose port is not open yet. Only what tells an operator why it waits is answered.
+//! Until then, the broker's metadata may be as stale as its disk: it may list no brokers, name old leaders, or
+//! lack an existing topic. Clients trust such responses, and librdkafka then forgets all its broker addresses
+//! (librdkafka#5301). The broker therefore closes the connection, and the client tries another broker or
+//! retries, as it would with a Kafka broker whose port is not open yet. The broker answers only the requests
+//! that an operator needs to find out why it is waiting.
 
 use crate::forward;
 use highwater_core::ids::BrokerId;
 use highwater_protocol::{ApiKey, RequestBody};
 
-/// How our commands and our client library name themselves in ApiVersions.
+/// The prefix of the software name that Highwater's commands and client library send in ApiVersions.
 const OWN_SOFTWARE: &str = "highwater";
 
-/// Whether a broker that is not let in yet answers this request.
+/// Whether a starting broker answers this request before the controller has admitted it to the cluster.
 pub(super) fn is_answered(key: ApiKey, request: &RequestBody) -> bool {
     match request {
-        // Other clients must not take the broker for ready, and fail the requests that they then send. Old ones tell no name.
+        // Other clients would consider the broker ready, and their next requests would fail. Old clients send
+        // no software name.
         RequestBody::ApiVersions(request) => {
             request.client_software_name.is_empty() || request.client_software_name.starts_with(OWN_SOFTWARE)
         }
-        // Whoever asks for the age knows that the answer may be old.
+        // A client that requests the metadata's age knows that the response may be stale.
         RequestBody::Metadata(request) => request.include_age,
         RequestBody::DescribeCluster(request) => request.include_fenced_brokers,
         RequestBody::SaslHandshake(_)
         | RequestBody::SaslAuthenticate(_)
         | RequestBody::DescribeLogDirs(_) => true,
-        // The active controller answers these, and its metadata are current.
+        // The active controller answers these requests, and its metadata is current.
         _ => forward::is_for_controller(key),
     }
 }
 
-/// Why the connection is closed, for the log.
+/// Returns the reason to log when a starting broker closes a client's connection.
 pub(super) fn reason(active_controller: Option<BrokerId>) -> String {
     let why = match active_controller {
         Some(controller) => format!("controller {controller} has not let it in yet"),

@@ -1,4 +1,5 @@
-//! Settings that only the object store can judge. The handlers of topics and settings ask here before they plan.
+//! Validates settings that can only be checked against the object store. The topic and config handlers call
+//! this module before they submit a plan to the controller.
 
 use super::Call;
 use crate::forward::RequestRefusal;
@@ -9,7 +10,8 @@ use highwater_protocol::{ErrorCode, Message};
 
 const ENABLE: &str = "remote.storage.enable";
 
-/// Whether a broker's setting says which store is used, or how the node gets in.
+/// Whether a broker setting selects the object store, or controls how the node connects and authenticates to
+/// the store.
 pub(super) fn decides_store(setting: &str) -> bool {
     let name = BROKER.definition(setting).and_then(|it| it.name.strip_prefix("highwater.tiering."));
     matches!(
@@ -29,7 +31,8 @@ pub(super) fn decides_store(setting: &str) -> bool {
     )
 }
 
-/// Why `topic` cannot get these settings now, if they turn tiering on.
+/// If `settings` newly enable tiering for `topic` and the object store cannot be used now, returns the reason.
+/// Otherwise returns `None`.
 pub(super) fn refusal_of_topic<'a>(
     call: &Call<'_>,
     topic: &str,
@@ -48,8 +51,11 @@ pub(super) fn refusal_of_topic<'a>(
     call.metadata().bucket().refusal_of_topics(&image)
 }
 
-/// Tries the stores that `preview` leads to, and has the controller carry out `plan` if they work. `preview` plans the request's
-/// changes of brokers without `validate_only`, so that a dry run tries the store, too.
+/// Probes each new object store configuration that a change of broker settings would produce, and submits
+/// `plan` to the controller if all of them work. Otherwise rejects the request.
+///
+/// `preview` returns the records for the request's broker changes and ignores `validate_only`, so that a dry
+/// run probes the store too.
 pub(super) fn try_stores_then_plan<R>(
     call: Call<'_>,
     preview: &dyn Fn(&Controller, PlanContext<'_>) -> Vec<Record>,
@@ -77,8 +83,8 @@ pub(super) fn try_stores_then_plan<R>(
     });
 }
 
-/// The settings of the store that brokers have after `records`, where they differ from those before. This node's file stands in for
-/// the files of the others.
+/// Returns the distinct object store settings that brokers would have after `records`, where they differ from
+/// the current ones. This node's static settings stand in for those of the other brokers.
 fn new_stores(image: &MetadataImage, records: &[Record], context: PlanContext<'_>) -> Vec<StoreSettings> {
     let brokers = records.iter().filter_map(|record| match record {
         Record::Config { resource: ConfigResource::Broker(id), .. } => Some(*id),

@@ -1,5 +1,5 @@
-//! CreateTopics (19), DeleteTopics (20) and CreatePartitions (37): plans of the controller, answered when they are
-//! committed and their partitions serve.
+//! Handlers for CreateTopics (19), DeleteTopics (20) and CreatePartitions (37). The controller plans each
+//! change, and the response is sent once the records are committed and the partitions can serve requests.
 
 use super::Call;
 use crate::api::authorization::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-/// Serves CreateTopics.
+/// Handles CreateTopics.
 pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
     let creator = call.broker.widened(Create);
     let mut denied =
@@ -80,7 +80,7 @@ pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
     });
 }
 
-/// Serves DeleteTopics.
+/// Handles DeleteTopics.
 pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
     let image = call.metadata().image();
     let denied = undeletable(&call.broker.widened(Delete), &image, &mut request);
@@ -106,7 +106,7 @@ pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
         };
         return call.responder.send_throttled(&response, wait);
     }
-    // Half of the request's time is left for the deletion itself.
+    // Give the backup half of the request's timeout, and leave the other half for the deletion itself.
     let allowed =
         u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms / 2));
     let saved = call.metadata().backups().saved_among(&doomed);
@@ -125,7 +125,9 @@ pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
     });
 }
 
-/// Takes out what the client may not delete. It learns the name of an id, or that a topic is missing, only if it may describe it.
+/// Removes from `request` the topics that the client may not delete, and returns their error results. The
+/// results reveal the name behind a topic id, or that a named topic is missing, only if the client may describe
+/// the topic.
 fn undeletable(
     broker: &Access,
     image: &MetadataImage,
@@ -157,7 +159,7 @@ fn undeletable(
     denied
 }
 
-/// Serves CreatePartitions.
+/// Handles CreatePartitions.
 pub(super) fn create_partitions(call: Call<'_>, mut request: CreatePartitionsRequest) {
     let image = call.metadata().image();
     let denied =
@@ -192,7 +194,8 @@ pub(super) fn create_partitions(call: Call<'_>, mut request: CreatePartitionsReq
     });
 }
 
-/// Whether the client may make so many partitions come and go now (KIP-599).
+/// Checks the creation or deletion of `partitions` partitions against the client's controller mutation quota
+/// (KIP-599). The error is the time for which the client must wait.
 fn admit(call: &Call<'_>, partitions: i32) -> Result<(), Duration> {
     let admitted = call.caller.admit_mutations(partitions);
     if let Err(wait) = admitted {
@@ -202,7 +205,7 @@ fn admit(call: &Call<'_>, partitions: i32) -> Result<(), Duration> {
             address = %call.conn.info.peer.ip(),
             partitions,
             wait_ms = wait.as_millis(),
-            "a client is over its controller mutation quota"
+            "a client has exceeded its controller mutation quota"
         );
     }
     admitted

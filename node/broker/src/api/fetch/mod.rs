@@ -1,9 +1,10 @@
-//! Fetch (1): from the request's partitions, or its session's (KIP-227), to an answer now or later.
+//! The handler for Fetch (1). It determines the partitions from the request or its fetch session (KIP-227), and
+//! responds immediately or after a wait.
 //!
-//! The [cell](highwater_core::cell::FetchCell) decides what is read and how long the fetch waits.
+//! The [cell](highwater_core::cell::FetchCell) decides what to read and how long the fetch waits.
 //!
-//! Records never pass through here: a partition answers with stretches of its segment files, which the connection
-//! sends when the peer can take them. Cold records are slices of the blocks in the node's cache.
+//! The handler never copies records. A partition returns ranges of its segment files, and the connection sends
+//! them when the client is ready to receive. Cold records are slices of blocks in the node's cache.
 
 mod pending;
 mod response;
@@ -23,13 +24,13 @@ use highwater_protocol::{ErrorCode, messages};
 use pending::Progress;
 use std::sync::Arc;
 
-/// The first version whose requests name topics by id (KIP-516).
+/// The first Fetch version that identifies topics by id (KIP-516).
 const IDS_SINCE: i16 = 13;
 
-/// The first version whose requests tell the consumer's rack (KIP-392).
+/// The first Fetch version that carries the consumer's rack (KIP-392).
 const RACKS_SINCE: i16 = 11;
 
-/// Serves a fetch request.
+/// Handles Fetch.
 pub(super) fn handle(call: Call<'_>, request: &FetchView) {
     let now = call.broker.clock().mono();
     let isolation = match request.isolation_level {
@@ -54,7 +55,8 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
     let config = call.broker.broker_config();
     let wanted = FetchWanted {
         isolation,
-        // Whoever tells its rack knows how to be sent to a follower, and how to ask one (KIP-392).
+        // A client whose version carries a rack can also be redirected to a follower and fetch from it
+        // (KIP-392).
         from_follower: call.responder.version() >= RACKS_SINCE,
         broker_bytes_max: call.broker.fetch_bytes_max(),
         request_bytes_max: request.max_bytes,
@@ -70,7 +72,8 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
     }
 }
 
-/// Topic names of one request, each kept once.
+/// Caches the latest topic name of a fetch request, so that consecutive partitions of a topic share one
+/// allocation.
 #[derive(Default)]
 struct Names {
     last: Option<Arc<str>>,

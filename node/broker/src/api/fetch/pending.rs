@@ -1,4 +1,5 @@
-//! The shell around a fetch's cell: its lock, its partitions' files, its deadline and its connection.
+//! The shell around a fetch's cell. [`PendingFetch`] locks the cell, reads from the partitions, sets watches
+//! and timers, and sends the response.
 
 use super::response::{self, Records, topic_ref};
 use super::unchecked::{Checking, Unchecked};
@@ -23,21 +24,23 @@ use highwater_tier::cold::{ColdLog, ReaderId};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// One answer holds about one in so many bytes of the memory for cold reads at most. Its client may never take it.
+/// Limits the cold data in one fetch response to about the memory for cold reads divided by this number. The
+/// client might never read the response, which would pin that memory.
 const COLD_MEMORY_SHARE: usize = 4;
 
-/// A fetch that is not answered yet. Its connection keeps it alive; watches and timers hold it weakly.
+/// A fetch request that has not been answered yet. Its connection keeps it alive; watches and timers hold only
+/// weak references.
 #[derive(Debug)]
 pub(crate) struct Pending {
     broker: Access,
     wanted: FetchWanted,
-    /// Where the consumer stands, if it tells.
+    /// The consumer's rack, if the request names one.
     rack: Option<Arc<str>>,
     caller: Caller,
     reader: ReaderId,
     session: Option<Session>,
     me: Weak<Pending>,
-    /// The size of the blocks from the object store that its answer holds.
+    /// The total size in bytes of the object store blocks that the response references.
     cold_bytes: AtomicUsize,
     inner: Mutex<Inner>,
 }
@@ -45,16 +48,17 @@ pub(crate) struct Pending {
 #[derive(Debug)]
 struct Inner {
     cell: FetchCell<Session, Records>,
-    /// Present until the answer has left.
+    /// The responder, or `None` once the response has been sent or the fetch has been cancelled.
     responder: Option<Responder>,
     has_waited_for_store: bool,
 }
 
-/// Where a fetch stands after a step.
+/// The status of a fetch after a step of its cell. A fetch starts as `Waiting`, and becomes `Finished` when it
+/// is answered or cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     Waits,
-    /// It was answered, or nobody waits for the answer.
+    /// The fetch has been answered or cancelled.
     Over,
 }
 
@@ -89,12 +93,12 @@ impl Pending {
         })
     }
 
-    /// Reads what has news and answers if that is enough.
+    /// Reads the partitions that have updates, and sends the response if the fetch is now satisfied.
     pub(super) fn advance(&self) -> Progress {
         self.step(|cell| cell.advance(&mut &*self, self.me.clone()))
     }
 
-    /// Takes a step under the lock, and carries it out without.
+    /// Runs one step of the cell under the lock, and carries out the step's effects after releasing the lock.
     fn step(&self, step: impl FnOnce(&mut FetchCell<Session, Records>) -> Step) -> Progress {
         let mut inner = self.inner.lock();
         if let Some(stopwatch) = inner.responder.as_mut().and_then(Responder::stopwatch) {
@@ -103,7 +107,8 @@ impl Pending {
         let step = step(&mut inner.cell);
         let responder = inner.responder.take_if(|_| step.reply.is_some());
         let progress = if inner.responder.is_some() { Progress::Waits } else { Progress::Over };
-        // A wait for new records is the client's wish, and no latency. A wait for the object store is.
+        // The client asked to wait for new records, so that wait does not count as latency. A wait for the
+        // object store does count.
         inner.has_waited_for_store |= step.expire_at.is_some();
         if !inner.has_waited_for_store
             && let Some(stopwatch) = inner.responder.as_mut().and_then(Responder::stopwatch)
@@ -124,13 +129,14 @@ impl Pending {
         progress
     }
 
-    /// Sets a watch. No lock is held: it may fire at once.
+    /// Registers a watch on a partition. The caller must not hold a lock, because the watch may fire
+    /// immediately.
     fn watch(&self, ToWatch { partition, awaited, place }: ToWatch<Arc<Partition>>) {
         let waker = Arc::new(match &self.session {
             Some(session) => Waker::Session(session.clone(), place),
             None => Waker::Fetch(self.me.clone(), place),
         });
-        // A partition that has just gone offline answers the next read with its error.
+        // If the partition has just gone offline, wake the fetch: the next read returns the partition's error.
         let Ok(token) = partition.watch_for(awaited, self.wanted.isolation, Waiter::Fetch(waker.clone(), 0))
         else {
             return waker.wake(0);
@@ -188,7 +194,7 @@ impl Pending {
         if self.cold_bytes.load(Relaxed)
             > self.broker.broker_config().tiering.read_memory_bytes / COLD_MEMORY_SHARE
         {
-            // The read begins all the same, and comes first in the next fetch.
+            // The store read starts anyway, so that these records come first in the next fetch.
             limit = ReadLimit { bytes_max: 0, at_least_one_batch: false };
         }
         let read = partition.fetch_cold(self.reader, log, asked, limit)?;
@@ -196,12 +202,12 @@ impl Pending {
         Ok(response::cold_read(partition, read))
     }
 
-    /// Whether the answer has left, or nobody waits for it.
+    /// Whether the response has been sent or the fetch has been cancelled.
     pub(crate) fn is_over(&self) -> bool {
         self.inner.lock().responder.is_none()
     }
 
-    /// Nobody waits any more: the connection is gone.
+    /// Cancels the fetch and removes its watches. Called when the connection closes.
     pub(crate) fn cancel(&self) {
         let mut inner = self.inner.lock();
         inner.responder = None;
@@ -223,7 +229,8 @@ impl Readable for &Pending {
         self.broker.partition(Read, topic_ref(&wanted.topic), wanted.partition.0)
     }
 
-    /// A replica in the consumer's rack, if this one is not: the one that has most, as Kafka's `RackAwareReplicaSelector`.
+    /// Returns a preferred read replica in the consumer's rack if this broker is in another rack. Selects the
+    /// replica with the highest log end offset, like Kafka's `RackAwareReplicaSelector`.
     fn preferred(&self, partition: &Arc<Partition>, offset: Offset) -> Option<BrokerId> {
         let rack = self.rack.as_deref()?;
         if !self.broker.broker_config().is_selector_rack_aware {
@@ -265,13 +272,15 @@ impl WaitingFetch for Pending {
 }
 
 impl Timed for Pending {
-    /// Has waited `max_wait_ms`, or `remote.fetch.max.wait.ms` for the object store: answers with what there is.
+    /// Responds with the available records after the fetch has waited `max_wait_ms`, or
+    /// `remote.fetch.max.wait.ms` for the object store.
     fn due(&self, at: Instant) {
         self.step(|cell| cell.expire(at));
     }
 }
 
-/// Who hears of a watch: a session, whose watches outlive its fetches, or a fetch without one.
+/// The target to notify when a partition's watch fires: either a fetch session, whose watches outlive its
+/// requests, or a fetch without a session.
 enum Waker {
     Session(Session, (Slot, WatchNumber)),
     Fetch(Weak<Pending>, (Slot, WatchNumber)),

@@ -1,4 +1,5 @@
-//! Fetch responses: heads are encoded, records are pointed at.
+//! Builds fetch responses. Only the headers are encoded; the records are referenced in segment files or cached
+//! blocks, without a copy.
 
 use super::unchecked::Unchecked;
 use crate::api::Responder;
@@ -23,20 +24,22 @@ use highwater_tier::cold::Batches;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where the batches of one partition lie, and which transactions among them were aborted.
+/// The location of the batches fetched from one partition, and the aborted transactions among them.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(super) regions: Vec<FileRegion>,
-    /// Batches from the object store, in the place of regions.
+    /// Batches from the object store. A cold read fills this field instead of `regions`.
     pub(super) cold: Bytes,
     pub(super) aborted: Vec<Aborted>,
-    /// Present until the batches are checked.
+    /// Present until the batches have passed their integrity check. Holds the parameters for repeating the
+    /// read.
     pub(super) unchecked: Option<Box<Unchecked>>,
-    /// Where the batches are counted if they are sent; `None` if there are none.
+    /// The topic's traffic counters, which count the batches when they are sent. `None` if there are no
+    /// batches.
     traffic: Option<Arc<Traffic>>,
 }
 
-/// What a partition has given, in the shape of the fetch's cell.
+/// Converts the result of a read from the local log into the form that the fetch cell expects.
 pub(super) fn partition_read(
     partition: &Partition,
     fetched: Fetched,
@@ -55,7 +58,7 @@ pub(super) fn partition_read(
     }
 }
 
-/// The same for what the object store has given.
+/// Converts the result of a read from the object store into the form that the fetch cell expects.
 pub(super) fn cold_read(partition: &Partition, read: PartitionRead<Batches>) -> PartitionRead<Records> {
     let PartitionRead { bounds, records: batches, bytes, bytes_there, preferred, origin } = read;
     let traffic = (bytes > 0).then(|| partition.traffic().clone());
@@ -63,14 +66,14 @@ pub(super) fn cold_read(partition: &Partition, read: PartitionRead<Batches>) -> 
     PartitionRead { bounds, records, bytes, bytes_there, preferred, origin }
 }
 
-/// What became of one partition.
+/// A requested partition, and the result of reading it.
 type PartitionAnswer = (FetchPartition, Result<PartitionRead<Records>, ErrorCode>);
 
-/// A piece of a response.
+/// A part of a fetch response frame: bytes in memory, or a range of a file.
 pub(in crate::api) enum FetchPiece {
-    /// Bytes that were encoded, or records from the object store.
+    /// Encoded response fields, or records from the object store.
     Bytes(Bytes),
-    /// Records where they lie.
+    /// Records that are sent directly from a segment file.
     Region(FileRegion),
 }
 
@@ -89,13 +92,14 @@ impl Piece for FetchPiece {
     }
 }
 
-/// Answers with an error of the whole fetch: its session, or the request itself.
+/// Sends a response with a top-level error, which concerns the fetch session or the request as a whole.
 pub(super) fn send_error(responder: Responder, code: ErrorCode) {
     let writer = FetchResponseWriter::<FetchPiece>::new(responder.header(), 0, code, 0, 0);
     finish(responder, writer, Duration::ZERO);
 }
 
-/// Answers. With a throttle time the answer goes out at once, without records, and the client comes again later.
+/// Encodes and sends the fetch response. A throttled response is still sent immediately; the caller has removed
+/// its records, and the client fetches again after `throttle`.
 pub(super) fn send(
     broker: &Access,
     responder: Responder,
@@ -104,7 +108,7 @@ pub(super) fn send(
     throttle: Duration,
 ) {
     let is_committed_only = isolation == Isolation::ReadCommitted;
-    // Where to read on, if the records that were asked for are lost.
+    // Finds the next readable offset if the requested records are lost.
     let readable_from = |wanted: &FetchPartition| {
         broker
             .partition(Read, topic_ref(&wanted.topic), wanted.partition.0)
@@ -129,7 +133,7 @@ pub(super) fn send(
     finish(responder, writer, throttle);
 }
 
-/// Runs of partitions of one topic, in the order of the answers.
+/// Returns the topic and length of each run of consecutive partitions of the same topic, in response order.
 fn group(answers: &[PartitionAnswer]) -> Vec<(TopicKey, usize)> {
     let mut topics: Vec<(TopicKey, usize)> = Vec::new();
     for (wanted, _) in answers {
@@ -199,7 +203,8 @@ fn finish(responder: Responder, writer: FetchResponseWriter<FetchPiece>, throttl
     send_pieces(responder, writer.finish(&Vec::new()), throttle);
 }
 
-/// Answers with a frame in pieces.
+/// Sends a response frame that consists of several parts. The first part must contain the frame's length prefix
+/// and header.
 pub(in crate::api) fn send_pieces(
     responder: Responder,
     pieces: Result<Vec<FetchPiece>, EncodeError>,
@@ -211,7 +216,7 @@ pub(in crate::api) fn send_pieces(
     };
     let mut pieces = pieces.into_iter();
     let Some(FetchPiece::Bytes(head)) = pieces.next() else {
-        unreachable!("a response begins with its header");
+        unreachable!("a response starts with its header");
     };
     let parts = pieces
         .map(|piece| match piece {

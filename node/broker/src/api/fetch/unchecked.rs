@@ -1,6 +1,7 @@
-//! A fetch's reply with batches that this process has neither written nor checked yet, as after a restart.
+//! Verifies fetched batches that this process has neither written nor checked yet, for example after a restart.
 //!
-//! Checking them reads them from the disk, so a worker does that and then sends the reply. Other replies never come here.
+//! The check reads the batches from disk, so a worker performs it and then sends the response. Responses
+//! without unchecked batches bypass this module.
 
 use super::response::{self, Records};
 use crate::api::Responder;
@@ -14,7 +15,8 @@ use highwater_core::replica::{FetchFrom, Isolation};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How unchecked records were asked for, so that they can be read again if they turn out to be damaged.
+/// The parameters of a read that returned unchecked batches, kept so that the read can be repeated if the
+/// batches are damaged.
 #[derive(Debug)]
 pub(super) struct Unchecked {
     pub(super) partition: Arc<Partition>,
@@ -22,14 +24,15 @@ pub(super) struct Unchecked {
     pub(super) limit: ReadLimit,
 }
 
-/// A reply that is ready but for its checks.
+/// A worker job that verifies the unchecked batches of a completed fetch, one partition per step, and then
+/// sends the response.
 pub(super) struct Checking {
     pub(super) broker: Access,
     pub(super) responder: Responder,
     pub(super) reply: FetchReply<Records>,
     pub(super) isolation: Isolation,
     pub(super) throttle: Duration,
-    /// How many partitions of the reply are checked.
+    /// The number of the reply's partitions that have been processed so far.
     pub(super) checked: usize,
 }
 
@@ -41,7 +44,8 @@ impl Steps for Checking {
             && let Some(unchecked) = read.records.unchecked.take()
             && read.records.regions.iter().try_for_each(FileRegion::check).is_err()
         {
-            // This read finds the damage again, reports it, and reads around it if the replica goes on.
+            // The repeated read detects the damage again and reports it. If the replica stays online, the read
+            // skips the damaged range.
             let Unchecked { partition, from, limit } = *unchecked;
             let fetched = partition.fetch(from, limit.bytes_max, limit.at_least_one_batch);
             *outcome = fetched.map(|fetched| response::partition_read(&partition, fetched, None));
@@ -54,7 +58,7 @@ impl Steps for Checking {
     }
 
     fn finish(self, outcome: Result<(), Unfinished>) {
-        assert_eq!(outcome, Ok(()), "reads have no bounds, and no batch leaves unchecked");
+        assert_eq!(outcome, Ok(()), "read jobs have no limits, and no batch may be sent unchecked");
         response::send(&self.broker, self.responder, self.reply, self.isolation, self.throttle);
     }
 }

@@ -1,4 +1,5 @@
-//! Requests of groups that the broker assigns: consumer groups (KIP-848) and streams groups (KIP-1071).
+//! Handlers for groups whose assignment the broker computes: consumer groups (KIP-848) and streams groups
+//! (KIP-1071).
 
 use super::patterns::{Stage, Subscription};
 use super::{by_partition, sort_as_asked};
@@ -25,7 +26,8 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Message, Uuid};
 
-/// The status of a topology's description that the cluster does not keep.
+/// The value of `topology_description_status` which means that the cluster stores no description of the
+/// topology.
 const NOT_STORED: i8 = 1;
 
 type ApiError = (ErrorCode, Option<String>);
@@ -35,7 +37,11 @@ fn may_describe<'a>(broker: &Access, mut topics: impl Iterator<Item = &'a String
     checked.map_err(|code| (code, Some(lacks(Describe, "a topic of this group"))))
 }
 
-/// Our DescribeGroups also tells of consumer and streams groups. It refuses one with a forbidden topic, as their own requests do.
+/// Replaces with an error each group in a DescribeGroups response that uses a topic which the client may not
+/// describe, and passes the groups to `callback`.
+///
+/// Highwater's DescribeGroups also covers consumer and streams groups, so it must apply the same rule as their
+/// own describe requests.
 pub(super) fn hide_forbidden(
     broker: &Access,
     mut groups: Vec<DescribedGroup>,
@@ -49,7 +55,8 @@ pub(super) fn hide_forbidden(
             refuse(group, error);
         }
     }
-    // A streams group that is not ready has no assignment, but the reason names topics of its topology.
+    // A streams group that is not ready has no assignment, but the reason in `obstacle` names topics of its
+    // topology.
     let held_up = SortedSet::from_iter(
         groups.iter().filter(|it| !it.obstacle.is_empty()).map(|it| it.group_id.clone()),
     );
@@ -93,7 +100,8 @@ fn may_describe_topology(broker: &Access, group: &DescribedStreamsGroup) -> Resu
     Ok(())
 }
 
-/// Checks the feature and the member's rights.
+/// Builds the coordinator's context for a heartbeat. Fails if `feature` is disabled, or if the client may not
+/// read the group or describe one of `topics`.
 fn context<'a>(
     call: &Call<'_>,
     feature: &str,
@@ -130,7 +138,7 @@ fn ask<Q: Question>(
     }
 }
 
-/// Serves ConsumerGroupHeartbeat.
+/// Handles ConsumerGroupHeartbeat.
 pub(in crate::api) fn consumer_heartbeat(call: Call<'_>, request: ConsumerGroupHeartbeatRequest) {
     let topics = request.subscribed_topic_names.iter().flatten();
     match context(&call, GROUP_VERSION, &request.group_id, topics, AssignedGroupConfig::of_consumers) {
@@ -146,7 +154,8 @@ pub(super) fn refuse_consumer(responder: Responder, (error_code, error_message):
     responder.send(&ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() });
 }
 
-/// Asks the coordinator. If it needs the topics of a pattern, a worker finds them and asks again.
+/// Passes a consumer heartbeat to its coordinator. If the coordinator needs the topics that match a pattern, a
+/// worker finds them and submits the heartbeat again.
 pub(super) fn pass_on(
     broker: &Access,
     context: HeartbeatContext,
@@ -163,7 +172,7 @@ pub(super) fn pass_on(
     });
 }
 
-/// Serves StreamsGroupHeartbeat.
+/// Handles StreamsGroupHeartbeat.
 pub(in crate::api) fn streams_heartbeat(call: Call<'_>, request: StreamsGroupHeartbeatRequest) {
     let topics = request.topology.iter().flat_map(StreamsTopology::topics);
     match context(&call, STREAMS_VERSION, &request.group_id, topics, AssignedGroupConfig::of_streams) {
@@ -184,7 +193,8 @@ pub(in crate::api) fn streams_heartbeat(call: Call<'_>, request: StreamsGroupHea
     }
 }
 
-/// Asks the coordinators of groups, and hands over their answers in the order asked.
+/// Queries the coordinators of the groups in `order`, and passes their descriptions to `callback` in that
+/// order.
 fn gather<Q, G: Send + 'static>(
     broker: &Access,
     order: Vec<String>,
@@ -215,7 +225,8 @@ fn operations(broker: &Access, group_id: &str, all: i32, are_wanted: bool) -> i3
     operations
 }
 
-/// Serves ConsumerGroupDescribe. A group with a topic that the client may not describe is not shown.
+/// Handles ConsumerGroupDescribe. A group that uses a topic which the client may not describe is reported as an
+/// error.
 pub(in crate::api) fn consumer_describe(call: Call<'_>, request: ConsumerGroupDescribeRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     let shown = move |group: ConsumerGroup| {
@@ -248,7 +259,8 @@ pub(in crate::api) fn consumer_describe(call: Call<'_>, request: ConsumerGroupDe
     });
 }
 
-/// Serves StreamsGroupDescribe, with the same rule.
+/// Handles StreamsGroupDescribe. A group whose topology uses a topic which the client may not describe is
+/// reported as an error.
 pub(in crate::api) fn streams_describe(call: Call<'_>, request: StreamsGroupDescribeRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     let shown = move |group: DescribedStreamsGroup| {

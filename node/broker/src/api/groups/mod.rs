@@ -1,7 +1,8 @@
-//! Consumer groups: requests to the coordinator of their group, in the cell of its partition of `__consumer_offsets`.
+//! Handlers for group requests. Each handler passes its request to the group's coordinator, which runs in the
+//! cell of the group's partition of `__consumer_offsets`.
 //!
-//! The topic is made when the first coordinator is looked for. Requests about many groups are split by partition and
-//! put together again ([`collect`]).
+//! The first FindCoordinator request creates that topic. A request that names several groups is split by
+//! partition, and [`collect`] merges the replies.
 
 mod assigned;
 mod offsets;
@@ -43,8 +44,11 @@ use highwater_protocol::{ErrorCode, Message, Uuid};
 use std::convert::identity;
 use std::sync::Arc;
 
-/// Finds the coordinators of groups and transactions. The first request creates their topic. Kafka's brokers ask for those of
-/// share groups' states, which only this broker's own kind finds here.
+/// Handles FindCoordinator for groups and transactions. The first request creates the coordinator's internal
+/// topic.
+///
+/// In Kafka, only brokers look up share coordinators, so that key type is supported only in requests from other
+/// Highwater nodes.
 pub(super) fn find_coordinator(call: Call<'_>, request: FindCoordinatorRequest) {
     let is_served = match request.key_type {
         key_type::SHARE => !call.responder.is_client() && call.broker.serves_share_groups(),
@@ -111,10 +115,11 @@ fn coordinators(
     }
 }
 
-/// Clients differ in how they can be told that there are no transactions.
+/// The kind of client software. Clients differ in which response tells them that transactions are not
+/// supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Software {
-    /// A client from before KIP-511, which has not told what it is.
+    /// A client from before KIP-511, which sends no software name.
     Unnamed,
     Librdkafka,
     Other,
@@ -144,9 +149,10 @@ fn coordinator(
         key_type::TRANSACTION if !is_unserved => {
             broker.coordinator(Describe, &TRANSACTIONS, &key).map(authorization::Coordinator::broker)
         }
-        // Old clients are led here, and hear of it when they ask for a producer id.
+        // Direct old clients to this broker. They get the error when they request a producer id.
         key_type::TRANSACTION if software == Software::Unnamed && version <= 2 => Ok(Some(broker.id())),
-        // The first question of every transactional producer, and the last whose answer has room for a reason.
+        // FindCoordinator is the first request of every transactional producer, and the last one whose response
+        // can carry an error message.
         key_type::TRANSACTION => {
             let code = transactions::coordinator_refusal(software == Software::Librdkafka);
             return refused(key, code, transactions::NOT_SERVED);
@@ -189,7 +195,8 @@ fn coordinator(
     }
 }
 
-/// Asks the coordinator for what only a group with a name has. One without is no coordinator's: every broker says so.
+/// Like [`query_coordinator`], for requests that require a non-empty group id. Every broker rejects an empty id
+/// with `InvalidGroupId`, since no coordinator owns it.
 fn ask_named<Q>(
     coordinator: Result<authorization::Coordinator<'_>, ErrorCode>,
     question: Q,
@@ -204,7 +211,8 @@ fn ask_named<Q>(
     }
 }
 
-/// Asks the coordinator of one group, and sends what `finish` makes of its answer.
+/// Passes `request` to one group's local coordinator, transforms the reply with `finish` and sends it to the
+/// client. Responds with an error if `coordinator` is an error or is not on this broker.
 fn ask<Q>(
     coordinator: Result<authorization::Coordinator<'_>, ErrorCode>,
     question: Q,
@@ -219,7 +227,7 @@ fn ask<Q>(
     }
 }
 
-/// Serves JoinGroup.
+/// Handles JoinGroup.
 pub(super) fn join(call: Call<'_>, request: JoinGroupRequest) {
     let group_id = request.group_id.clone();
     let coordinator = call.coordinator(Read, &OFFSETS, &group_id);
@@ -233,37 +241,40 @@ pub(super) fn join(call: Call<'_>, request: JoinGroupRequest) {
     let limits = &call.broker.broker_config().group;
     let sessions = limits.session_timeout_ms_min..=limits.session_timeout_ms_max;
     if !group_id.is_empty() && !sessions.contains(&request.session_timeout_ms) {
-        // As Kafka, whoever coordinates the group and whether it is loaded: asking again would not help.
+        // Like Kafka, reject the request regardless of which broker coordinates the group and whether it is
+        // loaded, because a retry would not help.
         return call.responder.send(&JoinGroup(context, request).refused(ErrorCode::InvalidSessionTimeout));
     }
     let asked = JoinGroup(context, request);
     ask_named(coordinator, asked, call.responder, identity);
 }
 
-/// Serves SyncGroup.
+/// Handles SyncGroup.
 pub(super) fn sync(call: Call<'_>, request: SyncGroupRequest) {
     let group_id = request.group_id.clone();
     let asked = SyncGroup(call.responder.version(), request);
     ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
 }
 
-/// Serves Heartbeat.
+/// Handles Heartbeat.
 pub(super) fn heartbeat(call: Call<'_>, request: HeartbeatRequest) {
     let group_id = request.group_id.clone();
     let asked = Heartbeat(call.broker.metadata().image(), request);
     ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
 }
 
-/// Serves LeaveGroup.
+/// Handles LeaveGroup.
 pub(super) fn leave(call: Call<'_>, request: LeaveGroupRequest) {
     let group_id = request.group_id.clone();
     let asked = LeaveGroup(call.responder.version(), request);
     ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
 }
 
-/// Groups by the partition that coordinates them, and those that none does with the reason.
+/// The result of routing group ids: each local coordinator partition with its group ids, and each rejected
+/// group id with its error code.
 type ByPartition = (Vec<(Arc<Partition>, Vec<String>)>, Vec<(String, ErrorCode)>);
 
+/// Authorizes `operation` on each group, and finds the local partition that hosts the group's coordinator.
 fn by_partition(broker: &Access, operation: Operation, groups: Vec<String>) -> ByPartition {
     let mut found: SortedMap<TopicPartition, (Arc<Partition>, Vec<String>)> = SortedMap::new();
     let mut refused = Vec::new();
@@ -278,7 +289,7 @@ fn by_partition(broker: &Access, operation: Operation, groups: Vec<String>) -> B
     (found.into_values().collect(), refused)
 }
 
-/// Puts answers into the order in which their groups were asked for.
+/// Sorts per-group results into the order in which the request named the groups.
 fn sort_as_asked<T>(answers: &mut [T], order: &[String], group_id: impl Fn(&T) -> &str) {
     let mut places = SortedMap::new();
     for (place, id) in order.iter().enumerate() {
@@ -287,7 +298,7 @@ fn sort_as_asked<T>(answers: &mut [T], order: &[String], group_id: impl Fn(&T) -
     answers.sort_by_cached_key(|answer| places.get(group_id(answer)).copied());
 }
 
-/// Serves DescribeGroups.
+/// Handles DescribeGroups.
 pub(super) fn describe(call: Call<'_>, mut request: DescribeGroupsRequest) {
     let order = std::mem::take(&mut request.groups);
     let (asked, refused) = by_partition(call.broker, Describe, order.clone());
@@ -313,8 +324,8 @@ pub(super) fn describe(call: Call<'_>, mut request: DescribeGroupsRequest) {
     }
 }
 
-/// Serves DeleteGroups. What share groups have read goes before the groups do: a group that comes later under the same name
-/// has read nothing.
+/// Handles DeleteGroups. Deletes the persisted state of share groups before the groups themselves, so that a
+/// later group with the same name starts without offsets.
 pub(super) fn delete(call: Call<'_>, request: DeleteGroupsRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     let asker = broker.clone();
@@ -344,7 +355,8 @@ fn delete_groups(
     }
 }
 
-/// Serves ListGroups: the groups of all partitions that this broker leads. One that loads makes the whole answer retriable, as in Kafka.
+/// Handles ListGroups: lists the groups of all `__consumer_offsets` partitions that this broker leads. As in
+/// Kafka, if one partition is still loading, the entire response gets a retriable error.
 pub(super) fn list(call: Call<'_>, request: ListGroupsRequest) {
     let (partitions, broker) = (call.broker.coordinators(&OFFSETS), call.broker.widened(Describe));
     let responder = call.responder;

@@ -1,7 +1,9 @@
-//! OffsetCommit (8), OffsetFetch (9) and OffsetDelete (47): how far groups are.
+//! Handlers for OffsetCommit (8), OffsetFetch (9) and OffsetDelete (47), which store, read and delete the
+//! committed offsets of groups.
 //!
-//! The coordinator keeps topics by name and id. Older requests name them, newer ones (version 10) give their ids, so
-//! each is completed from the image on the way in, and what the image does not know is refused here.
+//! The coordinator identifies a topic by both name and id. Older requests carry only the name, and version 10
+//! carries only the id. The handlers fill in the missing part from the metadata image, and reject topics that
+//! the image does not contain.
 
 use super::{Call, OFFSETS, ask, ask_named, sort_as_asked};
 use crate::api::authorization::Access;
@@ -27,10 +29,10 @@ use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 
-/// The first version of OffsetCommit and OffsetFetch that gives topic ids.
+/// The first version of OffsetCommit and OffsetFetch that identifies topics by id.
 const IDS_SINCE: i16 = 10;
 
-/// Serves OffsetCommit.
+/// Handles OffsetCommit.
 pub(in crate::api) fn offset_commit(call: Call<'_>, mut request: OffsetCommitRequest) {
     if let Err(code) = call.coordinator(Read, &OFFSETS, &request.group_id) {
         let topics = request.topics.iter().map(|topic| refusal(topic, code)).collect();
@@ -47,7 +49,8 @@ pub(in crate::api) fn offset_commit(call: Call<'_>, mut request: OffsetCommitReq
     });
 }
 
-/// Gives each topic of a commit its other name. Takes out the partitions that are forbidden or do not exist, and returns their answers.
+/// Fills in the missing name or id of each topic in an offset commit. Removes the partitions that are
+/// unauthorized or do not exist from `request`, and returns their error entries.
 pub(super) fn keep_known(
     broker: &Access,
     request: &mut OffsetCommitRequest,
@@ -84,7 +87,7 @@ pub(super) fn keep_known(
     refused
 }
 
-/// The coordinator's answer together with what [`keep_known`] has refused.
+/// Merges the error entries from [`resolve_commit_topics`] into the coordinator's response.
 pub(super) fn with_refused(
     mut response: OffsetCommitResponse,
     refused: Vec<OffsetCommitResponseTopic>,
@@ -111,8 +114,8 @@ fn refusal(topic: &OffsetCommitRequestTopic, error_code: ErrorCode) -> OffsetCom
     }
 }
 
-/// Adds refused topics to an answer: `join` takes their partitions into the topic that is there already, as `key` tells. A request
-/// may name a hundred thousand.
+/// Merges `rejected` topics into the `topics` of a response. If a topic with the same `key` is already present,
+/// `join` adds the partitions to it. Uses a map because a request may name a hundred thousand topics.
 fn merge<T, K: Ord>(topics: &mut Vec<T>, refused: Vec<T>, key: impl Fn(&T) -> K, join: impl Fn(&mut T, T)) {
     let mut places = SortedMap::new();
     for (place, topic) in topics.iter().enumerate() {
@@ -129,7 +132,7 @@ fn merge<T, K: Ord>(topics: &mut Vec<T>, refused: Vec<T>, key: impl Fn(&T) -> K,
     }
 }
 
-/// Serves OffsetFetch: one group (below version 8) or several.
+/// Handles OffsetFetch, which names one group before version 8 and several groups from then on.
 pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) {
     let image = call.metadata().image();
     let version = call.responder.version();
@@ -157,7 +160,8 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
         if let (Some(asked), [group]) = (&asked_in_v1, &mut groups[..])
             && group.error_code.is_error()
         {
-            // Without partitions to carry the error, the client would take the group for one without offsets.
+            // Before version 2 only partitions carry errors. Without them, the client would conclude that the
+            // group has no offsets.
             group.topics = asked.iter().map(|topic| refused_topic(topic, group.error_code)).collect();
         }
         responder.send(&fetched(groups, version));
@@ -194,18 +198,21 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
     }
 }
 
-/// The partition of a group that is coordinated here, unless somebody else may coordinate it by now.
+/// Returns the local partition that hosts the group's coordinator. Fails if this broker has lost its lease,
+/// because another broker may coordinate the group by now.
 fn readable_partition_of(broker: &Access, group_id: &str) -> Result<Arc<Partition>, ErrorCode> {
     let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.here()?;
     match may_tell_offsets(broker.holds_lease()) {
         true => Ok(partition),
-        // After NOT_COORDINATOR librdkafka reads nothing until its next rebalance. An election of the controller must not cause that.
+        // After NOT_COORDINATOR, librdkafka consumes nothing until its next rebalance. A controller election
+        // must not cause that.
         false if !broker.is_cut_off() => Err(ErrorCode::CoordinatorLoadInProgress),
         false => Err(ErrorCode::NotCoordinator),
     }
 }
 
-/// Gives each topic its other name. Forbidden topics and those of unknown ids are taken out and answered as such.
+/// Fills in the missing name or id of each topic in an OffsetFetch group. Removes unauthorized topics and
+/// unknown topic ids from `group`, and returns their error entries.
 fn complete(
     broker: &Access,
     image: &Arc<MetadataImage>,
@@ -222,7 +229,8 @@ fn complete(
             return false;
         }
         if version < IDS_SINCE {
-            // A deleted topic's offsets are gone with it: a name that is not known simply has none.
+            // Deleting a topic deletes its offsets, so an unknown name is no error: the topic just has no
+            // offsets.
             topic.topic_id = image.topic(&topic.name).map_or(Uuid::ZERO, |known| Uuid(known.id.0));
             return true;
         }
@@ -248,7 +256,8 @@ fn refused_topic(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) -> Off
     OffsetFetchResponseTopics { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
 }
 
-/// Whether offsets are those of the topic that has this name now (OF-06); completes the topic's id.
+/// Whether the offsets belong to the topic that currently has this name, and not to a deleted predecessor
+/// (OF-06). Also fills in the topic's id.
 fn is_current(image: &MetadataImage, topic: &mut OffsetFetchResponseTopics) -> bool {
     let Some(known) = image.topic(&topic.name) else { return false };
     let id = Uuid(known.id.0);
@@ -257,7 +266,8 @@ fn is_current(image: &MetadataImage, topic: &mut OffsetFetchResponseTopics) -> b
     is_current
 }
 
-/// Makes one of the entries of a topic: offsets that older releases kept without the topic's id come apart from the others.
+/// Merges adjacent entries of the same topic. The coordinator returns offsets that older releases stored
+/// without a topic id in a separate entry.
 fn merge_equal(topics: &mut Vec<OffsetFetchResponseTopics>) {
     topics.dedup_by(|later, first| {
         let is_same = later.name == first.name;
@@ -269,7 +279,8 @@ fn merge_equal(topics: &mut Vec<OffsetFetchResponseTopics>) {
     });
 }
 
-/// The answer in the shape of its version: below 8 there is one group, without a name.
+/// Builds the OffsetFetch response in the format of `version`. Before version 8, the response holds a single
+/// group without a group id.
 fn fetched(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFetchResponse {
     if version >= 8 {
         return OffsetFetchResponse { groups, ..Default::default() };
@@ -293,7 +304,7 @@ fn fetched(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFet
     }
 }
 
-/// Serves OffsetDelete (KIP-496).
+/// Handles OffsetDelete (KIP-496).
 pub(in crate::api) fn offset_delete(call: Call<'_>, mut request: OffsetDeleteRequest) {
     let image = call.metadata().image();
     let mut unknown = Vec::new();

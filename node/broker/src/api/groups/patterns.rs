@@ -1,4 +1,5 @@
-//! Finds the topics of a consumer's pattern for its heartbeat, in turns with other patterns.
+//! Finds the topics that match the subscription pattern in a consumer's heartbeat. The matching runs on a
+//! worker that divides its time among all pending patterns.
 
 use super::assigned::{pass_on, refuse_consumer};
 use crate::api::Responder;
@@ -8,7 +9,8 @@ use highwater_core::coordinator::group::assigned::{HeartbeatContext, Matching};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::ConsumerGroupHeartbeatRequest;
 
-/// A heartbeat that goes to its coordinator again once the topics are found.
+/// A worker job that matches a heartbeat's subscription pattern against the cluster's topics, and then
+/// resubmits the heartbeat to its coordinator.
 pub(super) struct Subscription {
     pub(super) broker: Access,
     pub(super) context: HeartbeatContext,
@@ -17,11 +19,12 @@ pub(super) struct Subscription {
     pub(super) stage: Stage,
 }
 
-/// How far its pattern is.
+/// The progress of a [`PatternMatchJob`]. The first step compiles the pattern, and moves from `Uncompiled` to
+/// `Matching` or `Invalid`. Later steps advance the matcher.
 pub(super) enum Stage {
     Text(String),
     Matching(Matching),
-    /// The text says what is wrong with it.
+    /// The pattern failed to compile. Holds the error message.
     Invalid(String),
 }
 
@@ -66,7 +69,7 @@ impl Steps for Subscription {
             && let Some(suppressed) = broker.notice_is_due(format!("pattern of {}", request.group_id))
         {
             let (group, client) = (&request.group_id, &context.client_id);
-            tracing::warn!(group, client, suppressed, "a consumer's pattern is not matched: {why}");
+            tracing::warn!(group, client, suppressed, "failed to match a consumer's subscription pattern: {why}");
         }
         refuse_consumer(responder, (code, Some(why)));
     }

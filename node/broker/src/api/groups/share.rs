@@ -1,6 +1,8 @@
-//! Share groups' requests to their coordinator (KIP-932): heartbeats, descriptions, and what the groups have read.
+//! Handlers for ShareGroupHeartbeat and ShareGroupDescribe (KIP-932), and membership queries for the share
+//! offset handlers.
 //!
-//! Members are known to the group's coordinator. What a group has read is kept by another one, which [`ShareStates`] finds.
+//! The group coordinator tracks a share group's members. The share coordinator, which `ShareStates` locates,
+//! persists the group's delivery state.
 
 use super::{ask, by_partition, sort_as_asked};
 use crate::api::authorization::Operation::{self, Describe, Read};
@@ -22,7 +24,7 @@ use highwater_protocol::messages::{
 };
 use std::convert::identity;
 
-/// Serves ShareGroupHeartbeat. The topic that keeps what groups have read is made for the first member.
+/// Handles ShareGroupHeartbeat. The first member's heartbeat creates the internal topic `__share_group_state`.
 pub(in crate::api) fn heartbeat(call: Call<'_>, request: ShareGroupHeartbeatRequest) {
     if !call.broker.serves_share_groups() {
         return call.responder.send(&ShareGroupHeartbeatResponse {
@@ -54,7 +56,8 @@ pub(in crate::api) fn heartbeat(call: Call<'_>, request: ShareGroupHeartbeatRequ
     with_state_topic(call, move |responder| pass_on(&broker, context, request, responder));
 }
 
-/// Goes on once there is a topic that keeps what groups have read, or the client has waited long enough for it.
+/// Creates `__share_group_state` if it is missing, and calls `respond` once the topic exists or the wait times
+/// out.
 pub(super) fn with_state_topic(call: Call<'_>, answer: impl FnOnce(Responder) + Send + 'static) {
     match !call.broker.has(&SHARE_STATE) {
         true => call.create_then(vec![SHARE_STATE.name.to_owned()], answer),
@@ -73,7 +76,7 @@ fn pass_on(
     ask(broker.coordinator(Read, &OFFSETS, &group_id), asked, responder, identity);
 }
 
-/// Serves ShareGroupDescribe.
+/// Handles ShareGroupDescribe.
 pub(in crate::api) fn describe(call: Call<'_>, request: ShareGroupDescribeRequest) {
     let order = request.group_ids.clone();
     let (asked, refused) = by_partition(call.broker, Describe, request.group_ids);
@@ -98,7 +101,8 @@ pub(in crate::api) fn describe(call: Call<'_>, request: ShareGroupDescribeReques
     }
 }
 
-/// A group that reads a topic which the client may not describe is not shown at all.
+/// Restricts a share group's description to the client's permissions. If the group is assigned a topic that the
+/// client may not describe, replaces the description with an error.
 fn hide(broker: &Access, group: &mut ShareGroupDescribeResponseDescribedGroup) {
     broker.narrow(&mut group.authorized_operations, Resource::group(&group.group_id));
     let mut topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
@@ -115,7 +119,8 @@ fn hide(broker: &Access, group: &mut ShareGroupDescribeResponseDescribedGroup) {
     }
 }
 
-/// Asks how many members a share group has; `then` hears it, or why there is no such group here.
+/// Queries the number of members of a share group. `callback` receives the count, or an error if the client is
+/// unauthorized, the group does not exist or this broker is not its coordinator.
 pub(super) fn members_of(
     broker: &Access,
     operation: Operation,
@@ -125,7 +130,7 @@ pub(super) fn members_of(
     count_members(broker, operation, group_id, ShareMembers(group_id.to_owned()), then);
 }
 
-/// As [`members_of`], but creates the group if there is none of this name.
+/// Like [`query_member_count`], but creates the share group if no group with this id exists.
 pub(super) fn members_of_new(
     broker: &Access,
     operation: Operation,

@@ -1,5 +1,5 @@
-//! What share groups have read, for operators: DescribeShareGroupOffsets, AlterShareGroupOffsets and
-//! DeleteShareGroupOffsets (KIP-932).
+//! Handlers for DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets (KIP-932), with
+//! which operators inspect and change the persisted state of share groups.
 
 use super::share::{members_of, members_of_new, with_state_topic};
 use super::sort_as_asked;
@@ -27,10 +27,10 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
-/// Where a group stands that has not read a partition.
+/// The start offset and lag that are reported when a share group has no value for a partition.
 const NOWHERE: i64 = -1;
 
-/// Serves DescribeShareGroupOffsets.
+/// Handles DescribeShareGroupOffsets.
 pub(in crate::api) fn describe(call: Call<'_>, request: DescribeShareGroupOffsetsRequest) {
     let responder = call.responder;
     let order: Vec<String> = request.groups.iter().map(|group| group.group_id.clone()).collect();
@@ -43,7 +43,7 @@ pub(in crate::api) fn describe(call: Call<'_>, request: DescribeShareGroupOffset
         let (broker, part) = (call.broker.clone(), gathering.clone());
         members_of(call.broker, Describe, &group.group_id.clone(), move |members| match members {
             Ok(_) => describe_group(&broker, group, move |described| part.complete(vec![described])),
-            // A group that does not exist has read nothing: that is no error, as with Kafka.
+            // As in Kafka, an unknown group is no error: it just has no offsets.
             Err(error) => part.complete(vec![DescribeShareGroupOffsetsResponseGroup {
                 group_id: group.group_id,
                 error_code: if error == ErrorCode::GroupIdNotFound { ErrorCode::None } else { error },
@@ -63,7 +63,7 @@ fn describe_group(
     broker.shares().states().ask_patiently(request, move |answer| {
         let kept = match answer {
             Ok(kept) => kept,
-            // Nobody has read anything while there is no topic for that.
+            // No group has any state before the state topic exists.
             _ if !asker.has(&SHARE_STATE) => Vec::new(),
             Err(error_code) => {
                 let group_id = group.group_id;
@@ -107,7 +107,7 @@ fn describe_group(
     });
 }
 
-/// The partitions of which something is kept, by the names of their topics.
+/// Groups the indexes of the partitions that have persisted share state by topic name. Skips deleted topics.
 fn topics_of(image: &MetadataImage, kept: &SortedMap<TopicPartition, Kept>) -> Vec<(String, Vec<i32>)> {
     let mut topics: Vec<(String, Vec<i32>)> = Vec::new();
     for at in kept.keys() {
@@ -120,7 +120,7 @@ fn topics_of(image: &MetadataImage, kept: &SortedMap<TopicPartition, Kept>) -> V
     topics
 }
 
-/// A topic that a request names, if the client has this right on it.
+/// Authorizes `operation` on the topic `name`, and returns the topic's metadata.
 fn find<'a>(
     broker: &Access,
     operation: Operation,
@@ -176,7 +176,8 @@ fn described_topic(
     }
 }
 
-/// Why offsets cannot be changed, if the group has members, or is none.
+/// Returns the error that prevents changing a share group's offsets: the group has members, or querying its
+/// member count failed. Returns `None` for an empty group.
 fn refusal(group_id: &str, members: Result<usize, ErrorCode>) -> Option<(ErrorCode, String)> {
     let why = match members {
         Ok(0) => return None,
@@ -194,7 +195,8 @@ fn refusal(group_id: &str, members: Result<usize, ErrorCode>) -> Option<(ErrorCo
     members.err().map(|code| (code, why))
 }
 
-/// Serves AlterShareGroupOffsets. A group that does not exist is created: its first member begins at these offsets.
+/// Handles AlterShareGroupOffsets. Creates the group if it does not exist, so that its first member starts at
+/// the given offsets.
 pub(in crate::api) fn alter(call: Call<'_>, request: AlterShareGroupOffsetsRequest) {
     if !call.broker.serves_share_groups() {
         let refused = (ErrorCode::UnsupportedVersion, NOT_FINALIZED.to_owned());
@@ -218,7 +220,7 @@ pub(in crate::api) fn alter(call: Call<'_>, request: AlterShareGroupOffsetsReque
                 members => alter_in_group(&asker, request, members, responder),
             });
         }
-        // Nothing is known of where it is to begin, so there is no reason to create it.
+        // The request names no existing, authorized topic, so there is no reason to create the group.
         members_of(&broker, Read, &group_id, move |members| {
             let is_new = members == Err(ErrorCode::GroupIdNotFound);
             alter_in_group(&asker, request, if is_new { Ok(0) } else { members }, responder);
@@ -274,7 +276,8 @@ fn alter_in_group(
         });
     }
     reset(broker, resets, move |failed| {
-        // One coordinator keeps all that a group has read. While there is none yet, clients ask again for the whole.
+        // One share coordinator persists all state of a group. If it is not available yet, fail the entire
+        // request so that the client retries.
         if let Some((_, error_code)) = failed.iter().find(|(_, error)| error.is_coordinator_missing()) {
             let why = "The keeper of what the group has read does not answer.".to_owned();
             return refuse_alter(responder, (*error_code, why));
@@ -294,7 +297,8 @@ fn alter_in_group(
     });
 }
 
-/// Moves what a group has read; `then` hears where that failed.
+/// Resets the start offsets of share partitions and notifies their leaders. `callback` receives the share
+/// partitions whose reset failed.
 fn reset(
     broker: &Access,
     resets: Vec<(ShareKey, Offset)>,
@@ -313,7 +317,8 @@ fn reset(
     }
 }
 
-/// Has the leaders of these partitions begin anew with what is kept.
+/// Notifies the leaders of the `changed` share partitions that they must reload the persisted state, and then
+/// calls `callback`.
 fn tell_moved(broker: &Access, moved: Vec<ShareKey>, then: impl FnOnce() + Send + 'static) {
     let image = broker.metadata().image();
     let mut by_leader: SortedMap<BrokerId, Vec<ShareKey>> = SortedMap::new();
@@ -325,7 +330,7 @@ fn tell_moved(broker: &Access, moved: Vec<ShareKey>, then: impl FnOnce() + Send 
     let gathering = collect(by_leader.len(), Vec::<()>::new(), |_| then());
     for (leader, keys) in by_leader {
         let part = gathering.clone();
-        // One that does not hear of it is refused when it writes.
+        // If a leader misses the notification, the share coordinator rejects its next write.
         broker
             .shares()
             .states()
@@ -333,7 +338,7 @@ fn tell_moved(broker: &Access, moved: Vec<ShareKey>, then: impl FnOnce() + Send 
     }
 }
 
-/// Serves DeleteShareGroupOffsets.
+/// Handles DeleteShareGroupOffsets.
 pub(in crate::api) fn delete(call: Call<'_>, request: DeleteShareGroupOffsetsRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     members_of(call.broker, Operation::Delete, &request.group_id.clone(), move |members| {
@@ -371,7 +376,8 @@ pub(in crate::api) fn delete(call: Call<'_>, request: DeleteShareGroupOffsetsReq
     });
 }
 
-/// Forgets what a group has read of some topics, or of all.
+/// Deletes a share group's persisted state for `topics`, or for all topics if `None`, and notifies the leaders
+/// of the share partitions in `keys`. `callback` receives the error code of the deletion.
 fn forget(
     broker: &Access,
     group_id: String,
@@ -386,8 +392,10 @@ fn forget(
     });
 }
 
-/// Forgets what those of these groups have read that are share groups without members. `then` gets the groups that can be
-/// deleted now, those included that are no share groups, and the others with the reason.
+/// Deletes the persisted state of each of `groups` that is a share group without members.
+///
+/// `callback` receives two lists: the groups whose deletion can proceed, including all groups that were
+/// skipped, and the groups whose state could not be deleted, each with its error.
 pub(super) fn forget_groups(
     broker: &Access,
     groups: Vec<String>,
@@ -405,7 +413,8 @@ pub(super) fn forget_groups(
         let (part, asker) = (gathering.clone(), broker.clone());
         members_of(broker, Operation::Delete, &group_id.clone(), move |members| {
             if members != Ok(0) {
-                // The group's own coordinator says why not, or it is a group of another kind.
+                // Either this is not a share group, or the group coordinator will reject the deletion with the
+                // proper error.
                 return part.complete(vec![(group_id, ErrorCode::None)]);
             }
             let states = asker.shares().states().clone();

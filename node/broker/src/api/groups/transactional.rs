@@ -1,5 +1,5 @@
-//! TxnOffsetCommit (28): offsets that count once their transaction is committed. The coordinator gets them in the shape of an
-//! OffsetCommit.
+//! The handler for TxnOffsetCommit (28), which commits offsets that take effect once their transaction commits.
+//! The handler converts the request to an OffsetCommit for the group coordinator.
 
 use super::offsets::{keep_known, with_refused};
 use super::{Call, OFFSETS};
@@ -14,14 +14,14 @@ use highwater_protocol::messages::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
-/// From this version producers know TRANSACTION_ABORTABLE.
+/// The first TxnOffsetCommit version whose producers understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
-/// From this version the request does the work of AddOffsetsToTxn (KIP-890).
+/// The first TxnOffsetCommit version that implicitly performs AddOffsetsToTxn (KIP-890).
 const IMPLIED_SINCE: i16 = 5;
-/// From this version topics have ids instead of names (KIP-1319).
+/// The first TxnOffsetCommit version that identifies topics by id instead of by name (KIP-1319).
 const IDS_SINCE: i16 = 6;
 
-/// Serves TxnOffsetCommit.
+/// Handles TxnOffsetCommit.
 pub(in crate::api) fn txn_offset_commit(call: Call<'_>, mut request: TxnOffsetCommitRequest) {
     let (version, id) = (call.responder.version(), std::mem::take(&mut request.transactional_id));
     let transaction = transactions::named(&call, &id, IMPLIED_SINCE);
