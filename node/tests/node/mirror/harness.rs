@@ -126,6 +126,16 @@ impl Operator {
         eventually(part, || self.run(words, "").said)
     }
 
+    /// Waits until retention has deleted every record of `topic`. `consume` fails if retention deletes records
+    /// while it reads, so this retries a failed command.
+    #[track_caller]
+    pub(super) fn until_empty(&self, topic: &str) {
+        eventually("consumed []", || {
+            let ran = self.run(&format!("consume {topic}"), "");
+            if ran.code == 0 { format!("consumed [{}]", ran.out) } else { ran.said }
+        });
+    }
+
     /// Sends the numbers by a new idempotent producer. Flags may follow the topic.
     #[track_caller]
     pub(super) fn produce(&self, topic: &str, range: Range<i32>) {

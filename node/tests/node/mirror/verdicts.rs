@@ -169,7 +169,7 @@ fn a_copy_that_has_deleted_what_the_source_keeps_differs() {
     new.done(&format!("mirror create old --from {} --keep-longer --wait", old.address));
     new.done("mirror create old --exclude-settings retention.ms");
     new.done("config set log.retention.ms=1");
-    eventually("[]", || format!("[{}]", new.done("consume orders")));
+    new.until_empty("orders");
     for verb in ["verify", "promote"] {
         new.says(&format!("mirror {verb} old"), 1, "default deletes records that the source keeps");
     }
@@ -239,7 +239,7 @@ fn accepted_gaps_and_late_partitions_count_as_missing() {
     new.until("mirror status --partitions", "paused");
     old.produce("orders", 5..10);
     old.done("topic alter orders --config retention.ms=1");
-    eventually("[]", || format!("[{}]", old.done("consume orders")));
+    old.until_empty("orders");
     old.done("config unset retention.ms --topic orders");
     new.done("mirror resume old");
     new.until("mirror status", "--accept-missed");
