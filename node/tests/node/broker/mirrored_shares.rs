@@ -96,12 +96,11 @@ async fn a_share_group_follows_the_source_until_it_has_had_a_member() {
     set_start(&there, "moves", 9).await;
     let ours = serve.start();
     let here = Client::connect(ours.address()).await;
-    until("the mirror has looked at both groups", async || {
-        let status: Value = serde_json::from_str(&run(&ours, "mirror status old --json")).expect("JSON");
+    super::quorum::until(&ours, &["mirror", "status", "old", "--json"], |output| {
+        let status: Value = serde_json::from_str(output).expect("JSON");
         let status = &status["mirrors"][0];
         (&status["moved_groups"], &status["copied_groups"]) == (&json!(["moves"]), &json!(["stays"]))
-    })
-    .await;
+    });
     assert_eq!(start_of(&here, "moves").await, Some(5));
     assert_eq!(state_records(&here).await, records, "what is unchanged is not written again");
     set_start(&there, "stays", 7).await;

@@ -229,7 +229,7 @@ async fn a_group_that_is_told_where_to_begin_exists_from_then_on() {
 async fn described(broker: &Broker, group: &str, is_it: impl Fn(&Value) -> bool) -> Value {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let (_, told) = highwater(broker, &["group", "describe", group, "--json"]);
+        let told = super::quorum::until(broker, &["group", "describe", group, "--json"], |_| true);
         let mut described: Value = serde_json::from_str(&told).unwrap_or_else(|_| panic!("no JSON: {told}"));
         let described = described["groups"][0].take();
         if is_it(&described) {

@@ -33,8 +33,8 @@ fn metric(broker: &Broker, series: &str) -> Option<f64> {
 
 /// What `topic describe --json` says of the store, for the first partition.
 fn described(broker: &Broker, topic: &str) -> Value {
-    let all: Value =
-        serde_json::from_str(&broker.command(&format!("topic describe {topic} --json"))).unwrap();
+    let output = super::quorum::until(broker, &["topic", "describe", topic, "--json"], |_| true);
+    let all: Value = serde_json::from_str(&output).unwrap();
     all["topics"][0]["partitions"][0]["object_store"].clone()
 }
 

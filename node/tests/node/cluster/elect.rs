@@ -11,12 +11,18 @@ fn json(cluster: &DevCluster, line: &str) -> Value {
 
 fn until(cluster: &DevCluster, line: &str, is_so: impl Fn(&Value) -> bool) -> Value {
     let begun = Instant::now();
+    let words: Vec<&str> = line.split(' ').chain(["--json"]).collect();
     loop {
-        let told = json(cluster, line);
-        if is_so(&told) {
-            return told;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{line}: {told}");
+        // The command can fail while the cluster elects a controller.
+        let last = match cluster
+            .try_cli(&words)
+            .map(|out| serde_json::from_str::<Value>(&out).expect("one JSON document"))
+        {
+            Ok(told) if is_so(&told) => return told,
+            Ok(told) => told.to_string(),
+            Err(error) => error,
+        };
+        assert!(begun.elapsed() < PATIENCE, "{line}: {last}\n{}", cluster.said());
         std::thread::sleep(Duration::from_millis(200));
     }
 }

@@ -131,6 +131,11 @@ impl DevCluster {
         succeed(command.args(words).args(["--bootstrap", &self.bootstrap()]), self)
     }
 
+    /// Like [`Self::cli`], but returns a failure as an error, so that a polling caller can retry.
+    pub(crate) fn try_cli(&self, words: &[&str]) -> Result<String, String> {
+        try_run(plain().args(words).args(["--bootstrap", &self.bootstrap()]))
+    }
+
     /// Waits until every replica is in sync.
     pub(crate) fn whole(&self) {
         self.cli(&["cluster", "under-replicated", "--wait", "100"]);
@@ -207,10 +212,16 @@ fn command(dir: &Path, verb: &str) -> Command {
 }
 
 fn succeed(command: &mut Command, cluster: &DevCluster) -> String {
+    try_run(command).unwrap_or_else(|error| panic!("{error}\n{}", cluster.said()))
+}
+
+fn try_run(command: &mut Command) -> Result<String, String> {
     let output = command.output().expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{command:?}: {}\n{said}\n{}", output.status, cluster.said());
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    if !output.status.success() {
+        return Err(format!("{command:?}: {}\n{said}", output.status));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 fn text(path: &Path) -> String {

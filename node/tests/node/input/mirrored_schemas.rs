@@ -20,8 +20,28 @@ fn until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
+/// Retries a read-only command until it succeeds, and returns its output. An export can fail while the mirror
+/// changes the registry, and a status while the controller is busy.
+#[track_caller]
+fn query(broker: &Broker, line: &str) -> String {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let ran = broker.run(line);
+        if ran.code == Some(0) || Instant::now() >= deadline {
+            return ran.ok().to_owned();
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[track_caller]
+fn export_with_retry(broker: &Broker) -> Value {
+    serde_json::from_str(&query(broker, "schema export")).expect("one JSON document")
+}
+
 fn ids(broker: &Broker, subject: &str) -> Vec<Value> {
-    let versions = export(broker)["subjects"][subject]["versions"].as_array().cloned().unwrap_or_default();
+    let versions =
+        export_with_retry(broker)["subjects"][subject]["versions"].as_array().cloned().unwrap_or_default();
     versions.iter().map(|version| version["id"].clone()).collect()
 }
 
@@ -30,13 +50,13 @@ fn a_registry_comes_along_with_its_ids_and_follows() {
     // Ours has no port for the registry, like a controller that is no broker.
     let (source, ours) = (lived_in(), Broker::start());
     mirror(&source, &ours, "100ms");
-    until("the registry is copied", || export(&ours) == export(&source));
+    until("the registry is copied", || export_with_retry(&ours) == export(&source));
 
     source.run("schema level orders-value --set NONE").ok();
     source.run("schema delete a-value").ok();
     // A new subject makes the mirror read everything. Without one it rests for a hundred times as long as its last reading took.
     register(&source, "new-value", "\"double\"");
-    until("the changes follow", || export(&ours) == export(&source));
+    until("the changes follow", || export_with_retry(&ours) == export(&source));
 }
 
 #[test]
@@ -47,8 +67,7 @@ fn an_id_that_means_something_else_here_is_named_and_kept() {
     register(&source, "fits", "\"long\"");
     mirror(&source, &ours, "100ms");
     until("the status names the subject", || {
-        ours.run("mirror status old --json")
-            .ok()
+        query(&ours, "mirror status old --json")
             .contains("The subject clashes is not copied whole: version 1 (id 1)")
     });
     assert_eq!(
