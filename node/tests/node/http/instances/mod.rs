@@ -32,6 +32,18 @@ fn until(what: &str, mut is_there: impl FnMut() -> bool) {
     }
 }
 
+/// Repeats a request while the status is 503. After the deadline it returns that reply, so the caller reports it.
+fn retry_unavailable(request: impl Fn() -> Reply) -> Reply {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let reply = request();
+        if reply.status != 503 || Instant::now() >= deadline {
+            return reply;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
 #[track_caller]
 fn write(http: &Http, topic: &str, partition: i32, values: Range<i64>) {
     let records = Vec::from_iter(values.map(|value| json!({ "value": value })));
@@ -129,13 +141,14 @@ impl Instance {
     }
 
     fn assigned(&self) -> usize {
-        self.get("assignments").ok()["partitions"].as_array().unwrap().len()
+        retry_unavailable(|| self.get("assignments")).ok()["partitions"].as_array().unwrap().len()
     }
 
     /// The group's offset in a partition of `t`.
     fn committed(&self, partition: i32) -> Option<i64> {
         let body = partitions(&[partition]).to_string();
-        let reply = self.http.request("GET", &format!("{}/offsets", self.path), Some((V2, body.as_bytes())));
+        let path = format!("{}/offsets", self.path);
+        let reply = retry_unavailable(|| self.http.request("GET", &path, Some((V2, body.as_bytes()))));
         reply.ok()["offsets"][0]["offset"].as_i64()
     }
 }

@@ -36,7 +36,12 @@ fn positions_are_set_by_offset_time_and_end() {
     write(&http, "t", 0, 0..3);
     let reader = Instance::create(&http, &json!({"auto.offset.reset": "none"}));
     reader.tell("assignments", &partitions(&[0]));
-    until("the refusal", || reader.get("records").refusal() == (409, 40903));
+    until("the refusal", || {
+        let reply = reader.get("records");
+        // A poll that times out before the offset lookup ends is empty. `refusal` panics if it has records.
+        let is_empty = reply.status == 200 && reply.json() == json!([]);
+        !is_empty && reply.refusal() == (409, 40903)
+    });
     reader.tell("positions", &offset(0, 1));
     assert_eq!(reader.read(2), [1, 2]);
     reader.tell("positions", &offset(0, 99));
