@@ -74,6 +74,23 @@ impl Cluster {
 
     /// Runs a command against the nodes that are up; what it printed.
     fn run(&self, args: &[&str], input: &str) -> String {
+        self.try_run(args, input).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Returns the output of `topic describe --json`. Retries a failure, because the node that responds may not
+    /// know the topic or the controller yet.
+    fn describe(&self, topic: &str) -> String {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            match self.try_run(&["topic", "describe", topic, "--json"], "") {
+                Ok(text) => return text,
+                Err(error) => assert!(Instant::now() < deadline, "{error}"),
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn try_run(&self, args: &[&str], input: &str) -> Result<String, String> {
         let up = self.nodes.iter().zip(&self.addresses).filter(|(node, _)| node.is_some());
         let bootstrap: Vec<_> = up.map(|(_, (listen, _))| listen.as_str()).collect();
         let mut child = Command::new(env!("CARGO_BIN_EXE_highwater"))
@@ -81,14 +98,17 @@ impl Cluster {
             .args(["--bootstrap", &bootstrap.join(",")])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .spawn()
             .expect("the command starts");
         let mut stdin = child.stdin.take().expect("standard input is a pipe");
         stdin.write_all(input.as_bytes()).expect("it reads its input");
         drop(stdin);
         let output = child.wait_with_output().expect("it ends");
-        assert!(output.status.success(), "{args:?}: {output:?}");
-        String::from_utf8(output.stdout).expect("text")
+        if !output.status.success() {
+            return Err(format!("{args:?}: {output:?}"));
+        }
+        Ok(String::from_utf8(output.stdout).expect("text"))
     }
 
     fn produce(&self, topic: &str, numbers: std::ops::Range<u32>) {
@@ -114,7 +134,7 @@ impl Cluster {
     fn wait_in_sync(&self, topic: &str) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let text = self.run(&["topic", "describe", topic, "--json"], "");
+            let text = self.describe(topic);
             let described: serde_json::Value = serde_json::from_str(&text).expect("JSON");
             let partitions = described.pointer("/topics/0/partitions").and_then(|p| p.as_array());
             let partitions = partitions.unwrap_or_else(|| panic!("no partitions in {text}"));
@@ -129,7 +149,7 @@ impl Cluster {
 
     /// The nodes that have a replica of a topic's first partition, or are about to.
     fn replicas(&self, topic: &str) -> Vec<i64> {
-        let text = self.run(&["topic", "describe", topic, "--json"], "");
+        let text = self.describe(topic);
         let described: serde_json::Value = serde_json::from_str(&text).expect("JSON");
         let replicas = described.pointer("/topics/0/partitions/0/replicas").and_then(|r| r.as_array());
         let replicas = replicas.unwrap_or_else(|| panic!("no replicas in {text}"));
@@ -138,7 +158,7 @@ impl Cluster {
 
     /// Who leads a topic's first partition, and in which leader epoch; 0 while nobody does.
     fn leader(&self, topic: &str) -> (usize, i64) {
-        let text = self.run(&["topic", "describe", topic, "--json"], "");
+        let text = self.describe(topic);
         let described: serde_json::Value = serde_json::from_str(&text).expect("JSON");
         let partition = described.pointer("/topics/0/partitions/0").unwrap_or_else(|| panic!("{text}"));
         let leader = partition["leader"].as_i64().and_then(|leader| usize::try_from(leader).ok());
@@ -272,8 +292,11 @@ fn a_throttled_move_takes_its_time_and_the_throttle_is_lifted_behind_it() {
     let other = (1..=3).find(|node| !replicas.contains(node)).expect("one of three has none");
     let to = format!("{},{other}", replicas[0]);
     let begun = Instant::now();
-    let args = ["cluster", "reassign", "heavy", "--to", &to, "--throttle", "500000"];
-    let during = cluster.run(&[&args[..], &["--no-wait"]].concat(), "");
+    let reassign = |rate| {
+        cluster.run(&["cluster", "reassign", "heavy", "--to", &to, "--throttle", rate, "--no-wait"], "")
+    };
+    // At this rate the move outlasts the next steps, even on a busy machine.
+    let during = reassign("10000");
     assert!(during.contains("on the move"), "{during}");
     let throttled = cluster.run(&["topic", "describe", "heavy", "--json"], "");
     assert!(throttled.contains("follower.replication.throttled.replicas"), "{throttled}");
@@ -283,9 +306,10 @@ fn a_throttled_move_takes_its_time_and_the_throttle_is_lifted_behind_it() {
     cluster.wait_in_sync("light");
     assert!(
         cluster.replicas("heavy").len() > 2,
-        "3 MB at 0.5 MB/s cannot have moved in {:?}",
+        "3 MB at 10 kB/s cannot have moved in {:?}",
         begun.elapsed()
     );
+    reassign("500000");
     let deadline = Instant::now() + PATIENCE;
     while cluster.replicas("heavy").len() > 2 {
         assert!(Instant::now() < deadline, "it never arrives");
