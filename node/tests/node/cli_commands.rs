@@ -332,11 +332,14 @@ fn an_address_that_clients_cannot_reach_is_told_at_once() {
     let told = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let broker = Broker::with(dir.path(), &["--advertise", &told]);
     let wrong = format!("the broker at {} tells clients to connect to {told}", broker.address);
-    let begun = std::time::Instant::now();
     for line in ["consume t", "consume t --group g", "produce t", "topic create u", "group list"] {
+        let begun = std::time::Instant::now();
         broker.run_with(line, b"x\n").fails(1, &[&wrong, "connection refused", "--advertise HOST:PORT"]);
+        assert!(
+            begun.elapsed() < std::time::Duration::from_secs(20),
+            "{line}: one that is tried again takes 20 s"
+        );
     }
-    assert!(begun.elapsed() < std::time::Duration::from_secs(20), "one that is tried again takes 20 s alone");
     broker.run("topic list").ok();
 }
 

@@ -1,7 +1,7 @@
 //! `highwater serve` as scripts and people use it.
 
 use super::client::Client;
-use super::harness::Serve;
+use super::harness::{PATIENCE, Serve};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -139,6 +139,7 @@ async fn a_stop_under_load_answers_or_drops_but_loses_nothing() {
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
+    let (progress, mut first_ack) = tokio::sync::watch::channel(());
     let load = tokio::spawn(async move {
         let mut acked = 0;
         while let Ok(answer) = client.produce("words", 0, super::client::batch_of(&[b"word"])).await {
@@ -147,9 +148,11 @@ async fn a_stop_under_load_answers_or_drops_but_loses_nothing() {
             }
             assert_eq!(answer.base_offset, acked);
             acked += 1;
+            progress.send_replace(());
         }
         acked
     });
+    first_ack.changed().await.expect("the broker acknowledges a record");
     tokio::time::sleep(Duration::from_millis(200)).await;
     broker.stop_cleanly();
     let acked = load.await.unwrap();
@@ -211,7 +214,7 @@ async fn more_clients_than_files_wait_and_cost_no_log() {
     let flood: Vec<_> = (0..120).map(|_| connect()).collect();
     let begun = Instant::now();
     while !broker.log().contains("as many connections as may be") {
-        assert!(begun.elapsed() < Duration::from_secs(20), "{}", broker.log());
+        assert!(begun.elapsed() < PATIENCE, "{}", broker.log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     client.create_topic("under-pressure", 8, &[]).await;

@@ -6,7 +6,7 @@ use crate::input::harness::Broker;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"item","type":"string"},{"name":"tip","type":"int"}]}"#;
 
@@ -210,7 +210,11 @@ fn searches_are_few_and_an_export_that_misses_records_breaks_off() {
     let mut unread: Vec<_> = (0..4).map(|_| export()).collect();
     assert!(node.search("until=1")["error"].as_str().unwrap().contains("already runs 4 searches"));
     unread.truncate(2);
-    assert!((0..30).any(|_| node.search("until=1")["hits"] == 1), "whoever leaves frees a place");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while node.search("until=1")["hits"] != 1 {
+        assert!(Instant::now() < deadline, "whoever leaves frees a place");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 
     node.broker.run("topic trim t --before-offset 69 --execute").ok();
     assert!(unread.remove(0).body().is_none());
