@@ -1,4 +1,5 @@
-//! What a source has beside records and offsets.
+//! The catalog of a source cluster: its topics, settings, ACLs and quotas, but no records or offsets. The
+//! active controller refreshes the catalog periodically and passes it to `plan::follow`.
 
 use crate::finding::Finding;
 use highwater_core::config::ConfigMap;
@@ -9,66 +10,73 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The source is left alone for so long for each partition and ACL that it lists, because clouds bill each byte.
+/// The delay between two catalog refreshes, per partition, ACL or group that the source lists. Large sources
+/// are refreshed less often because cloud providers bill for traffic.
 const REST_PER_ITEM: Duration = Duration::from_millis(20);
 const REST_MAX: Duration = Duration::from_secs(60);
 
-/// Each listing reads the settings of so many known topics again: at least these, and as many as go round in that time.
+/// The minimum number of known topics whose settings each catalog refresh rereads. A refresh rereads more if
+/// that is necessary to cover all topics within `REREAD_ALL_WITHIN`.
 const REREAD_TOPICS_MIN: usize = 16;
 const REREAD_ALL_WITHIN: Duration = Duration::from_secs(300);
 
-/// The topics, settings, ACLs and quotas of a source.
+/// The topics, settings, ACLs and quotas of a mirror's source cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
-    /// The source's id; empty if it has none.
+    /// The source's cluster id, or an empty string if the source reports none.
     pub cluster_id: String,
-    /// The selected topics, by name.
+    /// The topics that the mirror selects, sorted by name.
     pub topics: Vec<SourceTopic>,
-    /// `None` if they are not copied, or cannot be read.
+    /// The source's ACLs that the mirror selects. `None` if the mirror does not copy ACLs or cannot read them.
     pub acls: Option<SortedSet<Acl>>,
-    /// The ACLs that the operator has left out.
+    /// The source's ACLs that the operator has excluded with `--exclude-acls`.
     pub excluded_acls: SortedSet<Acl>,
-    /// `None` if they are not copied, or cannot be read.
+    /// The source's quota values, by entity and quota key. `None` if the mirror does not copy quotas or cannot
+    /// read them.
     pub quotas: Option<SortedMap<(QuotaEntity, String), f64>>,
-    /// The settings of the selected groups, by group and name. `None` if they cannot be read.
+    /// The settings of the selected groups, by group id and setting name. `None` if the mirror cannot read
+    /// them.
     pub group_settings: Option<SortedMap<(String, String), String>>,
-    /// Rights that the mirror's user lacks. A topic without its rights is not among the topics.
+    /// A finding for each permission that the mirror's user lacks at the source. `topics` omits the topics that
+    /// lack a permission.
     pub missing_rights: Vec<Finding>,
-    /// What else does not come along.
+    /// The other findings from reading the source, such as topics that the mirror does not copy.
     pub findings: Vec<Finding>,
-    /// How many partitions and ACLs the source has listed, selected or not.
+    /// The number of partitions, ACLs and groups with settings that the source listed. Partitions and ACLs
+    /// count even if they are not selected. Determines the delay before the next refresh.
     pub listed_items: usize,
 }
 
-/// A topic of the source.
+/// The description of one topic in the source cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceTopic {
     pub name: String,
-    /// Its id; zero if the source has none.
+    /// The topic's id at the source, or zero if the source has no topic ids.
     pub id: TopicId,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// How many replicas each of them has at least.
+    /// The smallest replica count among the topic's partitions.
     pub replicas: usize,
-    /// What is set for the topic itself.
+    /// The settings that are set explicitly on the topic.
     pub settings: ConfigMap,
-    /// What it takes from its brokers.
+    /// The settings that the topic inherits from the source's brokers.
     pub defaults: ConfigMap,
 }
 
 impl Catalog {
-    /// The selected topic of this name.
+    /// Returns the selected topic with the given name.
     pub fn topic(&self, name: &str) -> Option<&SourceTopic> {
         let place = self.topics.binary_search_by_key(&name, |topic| &topic.name).ok()?;
         Some(&self.topics[place])
     }
 
-    /// How long to wait before the source is listed again, unless a command asks for it.
+    /// Returns the delay before the next catalog refresh. An operator's command can trigger an earlier refresh.
     pub fn rest(&self) -> Duration {
         REST_PER_ITEM.saturating_mul(u32::try_from(self.listed_items).unwrap_or(u32::MAX)).min(REST_MAX)
     }
 
-    /// The topics whose settings are read again, so long after the last listing. They take turns: `next` is whose turn it is.
+    /// Returns the topics whose settings the next refresh rereads, given the time since the last refresh.
+    /// Topics are chosen round-robin: `cursor` is the index of the first topic, and this call advances it.
     pub fn topics_to_reread(&self, next: &mut usize, rested: Duration) -> SortedSet<String> {
         let all = self.topics.len();
         let share = all as u128 * rested.as_millis() / REREAD_ALL_WITHIN.as_millis();
@@ -79,18 +87,19 @@ impl Catalog {
 }
 
 impl SourceTopic {
-    /// A setting of the topic, or its brokers' default.
+    /// Returns the effective value of a setting: the topic's own value, or else the default of the source's
+    /// brokers.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.get(name).or_else(|| self.defaults.get(name)).map(|value| value.trim())
     }
 
-    /// Whether a cleaner removes records from it.
+    /// Whether the topic's `cleanup.policy` includes `compact`.
     pub fn is_compacted(&self) -> bool {
         self.setting("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
     }
 }
 
-/// The ACL by which `promote --fence` denies writes to a topic at the source.
+/// Returns the ACL that `promote --fence` creates at the source to deny all writes to `topic`.
 pub fn fence(topic: &str) -> Acl {
     Acl {
         resource_type: ResourceType::Topic,

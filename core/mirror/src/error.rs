@@ -1,20 +1,21 @@
-//! Why the source cannot be read.
+//! The error type for requests to a mirror's source cluster.
 
 use std::fmt;
 
-/// Each kind has a sentence for the operator, without any secret.
+/// The reason why a mirror cannot read its source cluster. Each variant holds a message for the operator, which
+/// contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceError {
-    /// It is away, slow, or electing a leader. Another attempt may work.
+    /// The source is unreachable, slow or electing a leader. A retry may succeed.
     Unavailable(String),
-    /// It refuses the mirror's credentials, or their user lacks a right.
+    /// The source rejects the mirror's credentials, or the mirror's user lacks a permission.
     Denied(String),
-    /// The settings are wrong, or lead to something else than the source.
+    /// The mirror's connection settings are invalid, or they reach a server that is not the expected source.
     Unusable(String),
 }
 
 impl SourceError {
-    /// Whether it may pass without an operator.
+    /// Whether the error may resolve without an operator's action.
     pub const fn is_transient(&self) -> bool {
         matches!(self, Self::Unavailable(_))
     }

@@ -1,4 +1,5 @@
-//! What a comparison of both clusters finds. Every command that gives a verdict goes by these.
+//! Findings: the differences that a comparison of source and target detects. Every `highwater mirror` command
+//! that gives a verdict derives it from findings.
 
 use crate::plan::listed;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -6,65 +7,68 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fmt;
 
-/// The most findings that one comparison keeps apart.
+/// The maximum number of individual findings that `merge_findings` returns. It summarises the rest in one
+/// finding per verdict.
 const FINDINGS_MAX: usize = 100;
 
-/// What is said of a copy whose topic the source has deleted.
+/// The text of the finding for a mirror topic that was deleted at the source.
 pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it. `highwater mirror failover` keeps the copy as an \
     ordinary topic, and `highwater topic delete` drops it.";
 
-/// What a finding means for a move. The later ones weigh more.
+/// How a finding affects a migration. The variants are ordered by increasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// The operator has left it out.
+    /// The operator has excluded the item from the mirror.
     Excluded,
-    /// It differs on purpose, or cannot be the same here. It holds nothing up.
+    /// The difference is intentional or unavoidable in the target. It does not block a promotion.
     Note,
-    /// It differs, and that passes without an operator.
+    /// The difference is temporary and resolves without an operator's action.
     Pending,
-    /// It could not be compared.
+    /// The mirror could not compare source and target.
     Unknown,
-    /// It differs until an operator acts.
+    /// The difference remains until an operator acts.
     Differs,
 }
 
 impl Verdict {
-    /// Whether the topics that it concerns cannot be promoted.
+    /// Whether a finding with this verdict blocks the promotion of the topics that it affects.
     pub fn holds_up(self) -> bool {
         self >= Self::Pending
     }
 }
 
-/// Something in which this cluster is not like the source.
+/// A difference between the target and the source cluster, with a verdict and an explanation for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// What it means.
+    /// How the finding affects a migration.
     pub verdict: Verdict,
-    /// The topics that it concerns, by name. Without any it concerns all.
+    /// The names of the affected topics. An empty list means that the finding affects all topics.
     pub topics: Vec<String>,
     text: String,
-    /// Whether the topics' names are written before the text.
+    /// Whether `Display` prefixes the text with the names of the topics.
     lists_topics: bool,
 }
 
 impl Finding {
-    /// A whole sentence, about all topics.
+    /// Creates a finding that affects all topics. `sentence` must be a complete sentence.
     pub fn new(verdict: Verdict, sentence: impl Into<String>) -> Self {
         Self { verdict, topics: Vec::new(), text: sentence.into(), lists_topics: false }
     }
 
-    /// What is to be said of one topic. [`merged`] says it once for all topics with the same text.
+    /// Creates a finding for one topic, displayed as `topic: text`. [`merge_findings`] combines such findings
+    /// if their verdicts and texts are equal.
     pub fn of_topic(verdict: Verdict, topic: &str, text: impl Into<String>) -> Self {
         Self { verdict, topics: vec![topic.to_owned()], text: text.into(), lists_topics: true }
     }
 
-    /// The same about only these topics.
+    /// Returns this finding with `topics` as the affected topics.
     pub fn about<T: AsRef<str>>(self, topics: impl IntoIterator<Item = T>) -> Self {
         Self { topics: topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect(), ..self }
     }
 
-    /// What is left to say once its topics have failed over.
+    /// Returns the finding as it applies after its topics have failed over: a deletion at the source becomes a
+    /// note. Other findings are unchanged.
     pub fn after_failover(self) -> Self {
         if self.text != DELETED_AT_SOURCE {
             return self;
@@ -72,7 +76,8 @@ impl Finding {
         Self { verdict: Verdict::Note, text: "the source no longer has it.".to_owned(), ..self }
     }
 
-    /// What it says of the topics that are meant, if anything.
+    /// Restricts the finding to the topics that `is_selected` accepts. Returns `None` if no affected topic
+    /// remains. A finding that affects all topics is returned unchanged.
     pub fn within(&self, is_meant: impl Fn(&str) -> bool) -> Option<Self> {
         let topics = Vec::from_iter(self.topics.iter().filter(|topic| is_meant(topic)).cloned());
         (self.topics.is_empty() || !topics.is_empty()).then(|| Self { topics, ..self.clone() })
@@ -88,7 +93,8 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Each finding once, the weightiest first. Too many are summed up by one for each verdict, which holds up the same topics.
+/// Merges findings with the same verdict and text, and sorts them by decreasing severity. Findings beyond
+/// `FINDINGS_MAX` are replaced by one summary per verdict, which affects the same topics.
 pub fn merged(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     let mut by_text: SortedMap<_, SortedSet<String>> = SortedMap::new();
     for Finding { verdict, topics, text, lists_topics } in findings {
@@ -111,7 +117,7 @@ pub fn merged(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     merged
 }
 
-/// The sentences of the findings whose verdicts are wanted.
+/// Formats the findings whose verdicts `is_selected` accepts, one string per finding.
 pub fn sentences(findings: &[Finding], is_wanted: impl Fn(Verdict) -> bool) -> Vec<String> {
     findings.iter().filter(|finding| is_wanted(finding.verdict)).map(Finding::to_string).collect()
 }

@@ -1,15 +1,16 @@
-//! A mirror is a live copy of another cluster, its source, with the same records at the same offsets. This crate has its
-//! decisions, and no IO. `highwater-mirror-link` carries them out.
+//! The decision logic of mirrors. A mirror is a live copy of another cluster, the source, with the same records
+//! at the same offsets. The cluster that runs the mirror is the target. This crate performs no IO;
+//! `highwater-mirror-link` carries out its decisions.
 //!
-//! | module | what it decides | where it runs |
+//! | module | decides | runs on |
 //! | --- | --- | --- |
-//! | [`copy`] | what to fetch, whether the source still has what was copied, when a partition stops | each leader |
-//! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings come along | the active controller, and `mirror check` |
-//! | [`plan`] | the metadata records for a command, and for news from the source | the active controller |
-//! | [`offsets`] | which offsets of groups are copied | the active controller |
-//! | [`finding`] | what a difference that is not copied means for a move | the active controller, and each command |
-//! | [`promotion`] | whether nothing is missing | the active controller |
-//! | [`message`] | what commands, controller and leaders send each other | |
+//! | [`copy`] | what to fetch, whether the logs have diverged, when a partition stops | each leader |
+//! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings are copied | the active controller, and `mirror check` |
+//! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
+//! | [`offsets`] | which group offsets are copied | the active controller |
+//! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
+//! | [`promotion`] | whether a copy is complete | the active controller |
+//! | [`message`] | the messages between commands, controller and leaders | |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.

@@ -1,6 +1,8 @@
-//! What `highwater mirror` asks the active controller, and what that asks the brokers.
+//! The messages that `highwater mirror` exchanges with the active controller, and that the controller exchanges
+//! with the brokers.
 //!
-//! The bytes are one byte of version, and then postcard. Enums only grow at their end; anything else needs a new version.
+//! A message is encoded as one version byte followed by postcard data. New enum variants must be appended; any
+//! other change needs a new version.
 
 use crate::catalog::Catalog;
 use crate::finding::Finding;
@@ -18,90 +20,106 @@ use std::fmt;
 
 const VERSION: u8 = 0;
 
-/// One step of `highwater mirror`. Each can be sent again. An empty list of topics means all topics of the mirror.
+/// A request from `highwater mirror` to the active controller. Every request is safe to retry. An empty list of
+/// topics means all topics of the mirror.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a mirror, or changes the one of this name. The controller fills in `cluster_id`. Answered by [`Answer::Done`].
+    /// Creates a mirror, or updates the existing mirror with this name. The controller fills in `cluster_id`.
+    /// The reply is [`MirrorControlReply::Done`].
     Create {
-        /// The mirror's name.
+        /// The name of the mirror to create or update.
         name: String,
-        /// What it copies.
+        /// The mirror's definition: its source, and the topics and groups to copy.
         mirror: Box<Mirror>,
     },
-    /// Answered by [`Answer::Status`].
+    /// Queries the status of one mirror or of all mirrors. The reply is [`MirrorControlReply::Status`].
     Status {
-        /// One mirror, or all.
+        /// The name of the mirror to report on, or `None` for all mirrors.
         name: Option<String>,
     },
-    /// Stops copying. Without topics, new topics, settings and offsets rest, too. Answered by [`Answer::Done`].
+    /// Pauses the copying of records. If the scope lists no topics, also pauses the copying of new topics,
+    /// settings and group offsets. The reply is [`MirrorControlReply::Done`].
     Pause(Scope),
-    /// Goes on, also where partitions have stopped. Answered by [`Answer::Done`].
+    /// Resumes copying, including partitions that stopped after an error. The reply is
+    /// [`MirrorControlReply::Done`].
     Resume {
-        /// Where.
+        /// The mirror and the topics to resume.
         scope: Scope,
-        /// Cuts what stopped partitions have and the source has not.
+        /// Whether to truncate stopped partitions, dropping the records that the source does not have
+        /// (`--truncate`).
         truncates: bool,
     },
-    /// One attempt to promote all these topics together. Answered by [`Answer::Waiting`] or [`Answer::Promoted`]. The promotion
-    /// lapses if no further attempt comes for [`crate::promotion::LAPSE`].
+    /// Makes one attempt to promote all topics in the scope atomically. The reply is
+    /// [`MirrorControlReply::Waiting`] or [`MirrorControlReply::Promoted`]. The promotion expires if no further
+    /// attempt arrives within [`crate::promotion::PROMOTION_IDLE_TIMEOUT`].
     Promote {
         scope: Scope,
-        /// First denies writes at the source by an ACL.
+        /// Whether to first create an ACL at the source that denies writes to the topics (`--fence`).
         fences: bool,
     },
-    /// Lets producers in now. Answered by [`Answer::FailedOver`].
+    /// Makes the topics writable at once, without waiting for the source. The reply is
+    /// [`MirrorControlReply::FailedOver`].
     Failover(Scope),
-    /// Deletes a mirror. Its promoted topics stay. Answered by [`Answer::Done`].
+    /// Deletes a mirror but keeps its promoted topics. The reply is [`MirrorControlReply::Done`].
     Delete {
-        /// The mirror's name.
+        /// The name of the mirror to delete.
         name: String,
-        /// Deletes the topics that are not promoted. Without this they are a reason to refuse.
+        /// Whether to delete the topics that are not promoted. If `false` and such topics exist, the controller
+        /// rejects the request.
         deletes_topics: bool,
     },
-    /// As `Status`, and answered by [`Answer::Described`]. Earlier releases know neither this command nor the following ones.
+    /// Queries the status of mirrors together with their details. The reply is
+    /// [`MirrorControlReply::Described`]. Earlier releases support neither this request nor the variants after
+    /// it.
     Describe {
-        /// One mirror, or all.
+        /// The name of the mirror to describe, or `None` for all mirrors.
         name: Option<String>,
     },
-    /// Compares both clusters now, and copies what can be copied. Answered by [`Answer::Described`].
+    /// Compares source and target immediately, and copies the differences that can be copied. The reply is
+    /// [`MirrorControlReply::Described`].
     Compare {
-        /// The mirror's name.
+        /// The name of the mirror to compare.
         name: String,
-        /// Tells this command from earlier ones, whose comparisons began earlier.
+        /// A random number that distinguishes this request and its retries from earlier requests, so that it
+        /// does not join a comparison that started earlier.
         number: u64,
     },
-    /// As `Create`, with other options.
+    /// Creates or updates a mirror like `Create`, and also sets its `MirrorOptions`.
     Define {
-        /// The mirror's name.
+        /// The name of the mirror to create or update.
         name: String,
-        /// What it copies.
+        /// The mirror's definition: its source, and the topics and groups to copy.
         mirror: Box<Mirror>,
         options: Box<MirrorOptions>,
     },
-    /// What would a new mirror find, if its source had this catalog? Changes nothing. Answered by [`Answer::Found`].
+    /// Computes the findings that a new mirror would have if its source had this catalog, without changing
+    /// anything. The reply is [`MirrorControlReply::Findings`].
     Preview {
-        /// What it would copy.
+        /// The definition of the mirror to preview.
         mirror: Box<Mirror>,
         options: Box<MirrorOptions>,
-        /// What the command has read.
+        /// The catalog that the command-line tool has read from the source.
         catalog: Box<Catalog>,
     },
-    /// Lets groups that have worked here follow the source again. Answered by [`Answer::Attached`].
+    /// Makes groups that have been active in the target follow the source's offsets again. The reply is
+    /// [`MirrorControlReply::Attached`].
     Attach {
-        /// The mirror's name.
+        /// The name of the mirror whose source the groups should follow.
         mirror: String,
         groups: Vec<String>,
-        /// Without this nothing changes.
+        /// Whether to replace the offsets. If `false`, the request is a dry run.
         executes: bool,
     },
-    /// The offsets that these topics have missed no longer count. Answered by [`Answer::Done`].
+    /// Accepts the loss of the offsets that the source deleted before the mirror copied them, and resets the
+    /// topics' count of missed offsets. The reply is [`MirrorControlReply::Done`].
     AcceptMissed(Scope),
 }
 
-/// The code of a refusal that only says that the source is being read. The same command, sent again, waits for the same work.
+/// The error code of a rejection that only means that the controller is still reading the source. A retry of
+/// the same request waits for the same job.
 pub const STILL_READING: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
-/// An offset that `attach` replaces.
+/// One group offset in the target that `mirror attach` replaces with the source's offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachedOffset {
     /// The group's id.
@@ -109,58 +127,60 @@ pub struct AttachedOffset {
     /// The topic's name.
     pub topic: String,
     pub partition: i32,
-    /// What the group had here.
+    /// The group's offset in the target before the replacement, or `None` if it had no offset.
     pub from: Option<i64>,
-    /// What it gets from the source.
+    /// The new offset from the source, or `None` if the group's offset is removed.
     pub to: Option<i64>,
 }
 
-/// Topics of one mirror.
+/// The mirror and the topics to which a request applies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     /// The mirror's name.
     pub mirror: String,
-    /// The topics; all if there are none.
+    /// The names of the topics. An empty list means all topics of the mirror.
     pub topics: Vec<String>,
 }
 
-/// The answer to a [`Command`].
+/// The active controller's reply to a [`MirrorControlRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// It is done. The sentences are for the operator.
+    /// The request succeeded. Holds messages for the operator.
     Done(Vec<String>),
-    /// The mirrors, by name.
+    /// The status of each requested mirror, sorted by name.
     Status(Vec<MirrorStatus>),
-    /// What a promotion waits for, in sentences.
+    /// The promotion cannot complete yet. Holds the reasons, as messages for the operator.
     Waiting(Vec<String>),
-    /// These topics take writes, now or since an earlier attempt.
+    /// The names of the topics that are now writable, including topics that an earlier attempt promoted.
     Promoted(Vec<String>),
-    /// The topics as they were when the copy stopped, with their new phase. Those of an earlier attempt have no reports.
+    /// The failover succeeded. Holds the status of the topics when copying stopped, with their new phase.
+    /// Topics that failed over in an earlier attempt have no partition reports.
     FailedOver(Box<MirrorStatus>),
-    /// The mirrors, by name, each with its details.
+    /// The status and the details of each requested mirror, sorted by name.
     Described(Vec<(MirrorStatus, Details)>),
-    /// What a comparison has found.
+    /// The findings that a `Preview` request produced.
     Found(Vec<Finding>),
-    /// The offsets that are replaced, or would be.
+    /// The group offsets that an `Attach` request replaced, or would replace in a dry run.
     Attached(Vec<AttachedOffset>),
 }
 
-/// Why a command is refused.
+/// The error with which the controller rejects a mirror request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// `NOT_CONTROLLER` and `REQUEST_TIMED_OUT` say that the command can be sent again.
+    /// The Kafka error code. `NOT_CONTROLLER` and `REQUEST_TIMED_OUT` mean that the caller can retry the
+    /// request.
     pub code: ErrorCode,
-    /// Sentences for the operator.
+    /// The explanation for the operator.
     pub message: String,
 }
 
 impl Refusal {
-    /// A refusal that another attempt will not change.
+    /// Creates a permanent rejection (`INVALID_REQUEST`), which a retry will not resolve.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::InvalidRequest, message: message.into() }
     }
 
-    /// A refusal after which the command is sent again.
+    /// Creates a temporary rejection (`REQUEST_TIMED_OUT`), after which the caller retries the request.
     pub fn for_now(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::RequestTimedOut, message: message.into() }
     }
@@ -174,69 +194,72 @@ impl fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// A frame between the active controller and a broker.
+/// A mirror-related message between the active controller and a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerMessage {
-    /// The controller asks, under a number.
+    /// A request from the controller, with its correlation id.
     Question(u64, Question),
-    /// The broker answers the question of that number.
+    /// The broker's reply to the request with the given correlation id.
     Reply(u64, Reply),
 }
 
-/// What the active controller asks a broker.
+/// A mirror-related request from the active controller to a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// How are the partitions of this mirror that it leads?
+    /// Requests a report on each partition of the named mirror that the broker leads.
     Report(String),
-    /// Its coordinators are to take these offsets.
+    /// Requests that the broker's coordinators commit these offsets, which were copied from the source.
     Offsets(Vec<GroupOffsets>),
-    /// The same, also in the place of offsets that were committed here. This question and the next need level 7.
+    /// Requests that the broker's coordinators commit these copied offsets, even if that overwrites offsets
+    /// that clients committed in the target. This variant and the next need feature level 7.
     Attach(Vec<GroupOffsets>),
-    /// What do the groups of these partitions of `__consumer_offsets` have in the topics of this mirror?
+    /// Queries the offsets that groups have in the named mirror's topics, for all groups in the given
+    /// partitions of `__consumer_offsets`.
     Held(String, Vec<TopicPartition>),
 }
 
-/// A broker's answer to a [`Question`].
+/// A broker's reply to a [`MirrorBrokerRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The partitions that it leads.
+    /// A report for each partition of the mirror that the broker leads.
     Report(Vec<PartitionReport>),
-    /// What became of each group, in the order of the question.
+    /// The outcome of committing each group's offsets, in the order of the request.
     Offsets(Vec<GroupOutcome>),
-    /// It takes another node for the active controller.
+    /// The broker rejected the request because it considers another node the active controller.
     NotFromController,
-    /// What the groups have, or Kafka's error code.
+    /// The offsets and activity of the queried groups in the mirror's topics, or a Kafka error code.
     Held(Result<Vec<HeldGroup>, i16>),
 }
 
-/// Offsets of one group, for our own partitions.
+/// The offsets of one group to commit in the target, keyed by the target's partition ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupOffsets {
     /// The group's id.
     pub group: String,
-    /// Whether it is a share group. Then these are its start offsets.
+    /// Whether the group is a share group, in which case `offsets` holds its start offsets.
     pub is_share: bool,
-    /// Each offset with its metadata, in the order of the partitions. From level 7 on, −1 removes an offset.
+    /// Each partition with its offset and commit metadata, sorted by partition. From feature level 7 on, an
+    /// offset of −1 removes the committed offset.
     pub offsets: Vec<(TopicPartition, Offset, String)>,
 }
 
-/// What became of a group's offsets.
+/// The outcome of committing one group's copied offsets in the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupOutcome {
-    /// They are committed.
+    /// The coordinator committed the copied offsets.
     Taken,
-    /// The group has worked here, and keeps its own.
+    /// The group has been active in the target, so it keeps its own offsets.
     WorksHere,
-    /// They are not committed, with Kafka's error code.
+    /// The commit failed with this Kafka error code.
     Failed(i16),
 }
 
-/// The bytes of a message.
+/// Encodes a message as the version byte followed by postcard data.
 pub fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_extend(message, vec![VERSION]).expect("nothing that postcard cannot write").into()
+    postcard::to_extend(message, vec![VERSION]).expect("postcard can encode every mirror message").into()
 }
 
-/// Reads a message. `None` if it is damaged, or of another version.
+/// Decodes a message. Returns `None` if the bytes are malformed or have another version.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let [VERSION, body @ ..] = bytes else { return None };
     match postcard::take_from_bytes(body) {
@@ -245,12 +268,12 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     }
 }
 
-/// A client's settings as [`Mirror::client`] keeps them.
+/// Encodes the client settings for the source in the form that [`Mirror::client`] stores.
 pub fn seal_client(settings: &ConfigMap) -> Secret {
     Secret(encode(settings).into())
 }
 
-/// The settings in [`Mirror::client`].
+/// Decodes the client settings stored in [`Mirror::client`]. Returns `None` if they are malformed.
 pub fn open_client(client: &Secret) -> Option<ConfigMap> {
     decode(&client.0)
 }

@@ -1,4 +1,9 @@
-//! Compares the offsets of groups in both clusters. Each difference becomes a change here, or a finding.
+//! Compares the committed offsets of groups in the source and the target. Each difference produces either an
+//! offset to commit in the target or a finding.
+//!
+//! A group follows the source in a topic until it becomes active on that topic in the target. From then on the
+//! mirror only checks the group's offsets for conflicts. The active controller calls `TargetOffsets::compare`
+//! in each round.
 
 use crate::finding::{Finding, Verdict};
 use crate::message::{GroupOffsets, Refusal};
@@ -14,15 +19,17 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 pub struct SourceGroup {
     /// The group's id.
     pub id: String,
-    /// Whether it is a share group. Then these are its start offsets.
+    /// Whether the group is a share group, in which case `offsets` holds its start offsets.
     pub is_share: bool,
-    /// Whether the source lists it with members.
+    /// Whether the group has members at the source.
     pub has_members: bool,
-    /// Its offsets. A group that the source says it does not have has none.
+    /// The group's committed offsets. Empty if the source reports that the group does not exist.
     pub offsets: Vec<SourceOffset>,
-    /// Topics for which an open transaction has offsets of this group. Only known if stable offsets were asked for.
+    /// The topics for which an open transaction has pending offsets of this group. Filled only if the query
+    /// required stable offsets.
     pub unstable_topics: Vec<String>,
-    /// How many records behind its start offsets a share group may have acknowledged, by topic.
+    /// For a share group, an upper bound on the number of acknowledged records after its start offsets, by
+    /// topic name.
     pub acknowledged: SortedMap<String, i64>,
 }
 
@@ -33,12 +40,13 @@ pub struct SourceOffset {
     pub topic: String,
     pub partition: PartitionIndex,
     pub offset: Offset,
-    /// What the client wrote beside it.
+    /// The metadata string that the client committed with the offset.
     pub metadata: String,
 }
 
 impl SourceGroup {
-    /// What a share group would get twice if it moved now: only its start offsets come along.
+    /// Returns a note for each topic in which a share group would receive acknowledged records again if it
+    /// moved to the target now. The mirror copies only a share group's start offsets.
     pub fn repeats(&self) -> impl Iterator<Item = Finding> {
         self.acknowledged.iter().filter(|(_, count)| **count > 0).map(|(topic, count)| {
             let sentence = format!(
@@ -51,48 +59,55 @@ impl SourceGroup {
     }
 }
 
+/// The committed offset and commit metadata of one group in each partition of a topic.
 type Positions = SortedMap<PartitionIndex, (Offset, String)>;
 
-/// Where the groups stood when they were last compared, by group and topic.
+/// Remembers the offsets of each group and topic at the last comparison, to detect in which cluster a group
+/// commits.
 #[derive(Debug, Default)]
 pub struct Movements(SortedMap<String, SortedMap<TopicId, Stand>>);
 
-/// One group in one topic.
+/// The offsets of one group in one topic, in source and target, as of the last comparison.
 #[derive(Debug)]
 struct Stand {
     theirs: Positions,
-    /// `None` while it follows the source.
+    /// The group's offsets in the target, or `None` while the group follows the source.
     ours: Option<Positions>,
-    /// How many comparisons since the promotion have found a new commit at the source, and no member.
+    /// The number of comparisons since the promotion that found a new commit at the source while the group had
+    /// no members there. Reset when the group has members at the source.
     late_commits: u8,
 }
 
-/// What a group has done in one topic since the last comparison.
+/// How one group's offsets in one topic have changed since the last comparison.
 #[derive(Clone, Copy, Debug, Default)]
 struct Movement {
     has_moved_there: bool,
-    /// It goes on committing at the source without members, as Flink does. A single commit may be the last of a member that left.
+    /// Whether the group keeps committing at the source without members, as Flink does. One commit is not
+    /// enough, because it may be the last commit of a member that left.
     keeps_committing: bool,
     here: Step,
 }
 
+/// How a group's offsets in the target have changed since the last comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Step {
     #[default]
     None,
-    /// It has stopped following the source.
+    /// The group followed the source at the last comparison. If it is active in the target now, it has just
+    /// stopped following.
     Arrived,
     Forward,
-    /// Somebody has reset it.
+    /// At least one of the group's offsets in the target has decreased, which indicates an offset reset.
     Back,
 }
 
 impl Movements {
-    /// Forgets the groups that are gone.
+    /// Drops the tracked offsets of each group for which `exists` returns `false`.
     pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.0.retain(|id, _| exists(id));
     }
 
+    /// Stores the group's current offsets in one topic, and returns how they changed since the last comparison.
     fn note(&mut self, pair: &Pair<'_>) -> Movement {
         let stands = self.0.entry(pair.group.id.clone()).or_default();
         let ours = pair.ours.works_here.then(|| pair.ours.offsets.clone());
@@ -100,7 +115,7 @@ impl Movements {
             stands.insert(pair.id, Stand { theirs: pair.committed.clone(), ours, late_commits: 0 });
             return Movement::default();
         };
-        // The start of an idle share group seems to go back when it gets a lag.
+        // The start offset of an idle share group appears to decrease when the group starts to lag.
         let has_moved_there = pair.committed.iter().any(|(at, now)| {
             before
                 .theirs
@@ -116,7 +131,8 @@ impl Movements {
             }
             Some(_) => Step::Forward,
         };
-        // An offset that expires at the source, or is hidden for a moment, is no commit.
+        // An offset that expires at the source, or is briefly hidden, must not count as a commit, so old
+        // entries are kept.
         before.theirs.extend(pair.committed.clone());
         before.ours = ours;
         if pair.group.has_members {
@@ -133,14 +149,16 @@ impl Movements {
 }
 
 impl Movement {
-    /// What is in doubt afterwards, for a group that is ahead here. A second trial looks like a move, so it settles no return.
+    /// Returns the offset conflict that remains after this activity, for a group whose offsets in the target
+    /// are ahead of the source's. A second trial run in the target looks like a migration, so advancing there
+    /// does not resolve a conflict that arose from a return to the source.
     fn doubt(self, before: Option<Doubt>, has_members_here: bool) -> Option<Doubt> {
         match (before, self.here) {
             (_, Step::Back) if !self.has_moved_there => None,
             (Some(Doubt::Returned | Doubt::Truncated), _) => before,
             (_, Step::Forward) if !self.has_moved_there => None,
             _ if !self.has_moved_there => before,
-            // It has moved right after its last commit at the source.
+            // The group moved to the target right after its last commit at the source.
             (_, Step::Arrived) if has_members_here => None,
             (_, Step::None) if !has_members_here => Some(Doubt::Returned),
             _ => Some(Doubt::BothSides),
@@ -148,47 +166,48 @@ impl Movement {
     }
 }
 
-/// What a comparison has found.
+/// The result of comparing the groups' offsets in source and target.
 #[derive(Debug, Default)]
 pub struct Compared {
-    /// What our coordinators have to take.
+    /// The offsets that the target's coordinators must commit.
     pub changes: Vec<GroupOffsets>,
-    /// What differs beside that.
+    /// The differences that committing `changes` does not resolve.
     pub findings: Vec<Finding>,
-    /// The groups that follow the source in some topic.
+    /// The ids of the groups that follow the source in at least one topic.
     pub copied: SortedSet<String>,
-    /// Those of them that have members at the source, or keep committing there.
+    /// The ids of the groups that follow the source and still have members there, or keep committing there.
     pub active: SortedSet<String>,
-    /// The groups that work on some topic here.
+    /// The ids of the groups that are active on at least one mirror topic in the target.
     pub moved: SortedSet<String>,
-    /// The groups whose offsets here are not right, or not known to be.
+    /// The ids of the groups whose offsets in the target are wrong, or not known to be correct.
     pub unsettled: SortedSet<String>,
-    /// What the metadata have to remember.
+    /// All offset conflicts of the mirror after this comparison. The caller persists them in the metadata.
     pub doubts: Doubts,
 }
 
-/// This cluster's side of a comparison.
+/// The target cluster's inputs to a comparison of group offsets.
 #[derive(Clone, Copy, Debug)]
 pub struct Here<'a> {
-    /// Its metadata.
+    /// The target's metadata.
     pub image: &'a MetadataImage,
     /// The mirror's name.
     pub mirror: &'a str,
-    /// How far the copy is.
+    /// The leaders' reports of how far each partition has been copied.
     pub reports: &'a Reports,
-    /// What its groups have. One that is not among them has nothing.
+    /// The offsets and activity of the target's groups, by group id. A group without an entry has no offsets in
+    /// the target.
     pub held: &'a SortedMap<String, HeldGroup>,
 }
 
-/// One group in one topic, in both clusters.
+/// The offsets of one group in one topic, in both the source and the target.
 struct Pair<'a> {
     group: &'a SourceGroup,
     id: TopicId,
     name: &'a str,
     copy: &'a MirrorTopic,
-    /// The source's offsets.
+    /// The offsets as the group committed them at the source.
     committed: Positions,
-    /// The same, held back to what the copy has.
+    /// The source's offsets, clamped to the end of the records that the mirror has copied.
     theirs: Positions,
     ours: &'a HeldTopic,
 }
@@ -197,7 +216,8 @@ const NOTHING_HELD: &HeldTopic = &HeldTopic { works_here: false, offsets: Sorted
 const NOTHING_YET: &HeldTopic = &HeldTopic { works_here: true, offsets: SortedMap::new() };
 
 impl<'a> Here<'a> {
-    /// Compares the groups that the source has told of.
+    /// Compares the offsets of the source's `groups` with the target's, and records the current offsets in
+    /// `tracker`.
     pub fn compare(&self, groups: &'a [SourceGroup], movements: &mut Movements) -> Compared {
         let mut compared =
             Compared { doubts: (*self.image.mirrors().doubts(self.mirror)).clone(), ..Compared::default() };
@@ -242,7 +262,8 @@ impl<'a> Here<'a> {
         compared
     }
 
-    /// The offsets by which a group that has worked here follows the source again. Where it has gone on in a promoted topic, it stays.
+    /// Returns the offsets to commit so that a group that has been active in the target follows the source
+    /// again (`mirror attach`). Skips promoted topics in which the group has permanently moved to the target.
     pub fn attachment(&self, group: &'a SourceGroup) -> Result<GroupOffsets, Refusal> {
         let (id, doubts) = (&group.id, self.image.mirrors().doubts(self.mirror));
         let mut offsets = Vec::new();
@@ -272,7 +293,9 @@ impl<'a> Here<'a> {
         })
     }
 
-    /// The mirror's topics in which the group has something on either side. After a failover, offsets mean other records.
+    /// Returns the source and target offsets for each mirror topic in which the group has offsets or activity
+    /// in either cluster. Omits topics in or after a failover, because their offsets can refer to different
+    /// records.
     fn pairs(&self, group: &'a SourceGroup) -> Vec<Pair<'a>> {
         let held = self.held.get(&group.id);
         let mut by_topic: SortedMap<TopicId, Positions> =
@@ -287,7 +310,7 @@ impl<'a> Here<'a> {
         }
         let pair = |(id, committed): (TopicId, Positions)| {
             let copy = self.image.mirrors().topic(id).filter(|copy| copy.mirror == self.mirror)?;
-            // A share group works here as a whole.
+            // A share group that is active on any topic in the target counts as active on all topics.
             let is_used_share =
                 held.is_some_and(|it| it.is_share && it.topics.values().any(|topic| topic.works_here));
             let unheld = if is_used_share { NOTHING_YET } else { NOTHING_HELD };
@@ -316,10 +339,11 @@ impl<'a> Here<'a> {
         positions
     }
 
-    /// Up to where an offset means the same record in both clusters, if that is known.
+    /// Returns the offset up to which source and target are known to contain the same records, or `None` if
+    /// that is unknown.
     fn shared_end(&self, partition: TopicPartition) -> Option<Offset> {
         match &self.image.mirrors().topic(partition.topic_id)?.phase {
-            // Readers may finish at the source after the writers have moved.
+            // Consumers may finish reading at the source after the producers have moved.
             MirrorPhase::Promoted(ends) => ends.get(usize::try_from(partition.partition.0).ok()?).copied(),
             MirrorPhase::Copying | MirrorPhase::Promoting => {
                 self.reports.get(&partition).filter(|report| report.state == CopyState::Copying)?.committed
@@ -328,7 +352,8 @@ impl<'a> Here<'a> {
         }
     }
 
-    /// The changes for a group that does not work on this topic here.
+    /// Returns the offsets to commit for a group that is not active on this topic in the target, and records
+    /// the group's status in `comparison`.
     fn follow(&self, pair: &Pair<'_>, compared: &mut Compared) -> Vec<(TopicPartition, Offset, String)> {
         let group = pair.group;
         if !pair.theirs.is_empty() {
@@ -336,7 +361,8 @@ impl<'a> Here<'a> {
             compared.active.extend(group.has_members.then(|| group.id.clone()));
             compared.findings.extend(group.repeats().filter(|finding| finding.topics == [pair.name]));
         }
-        // The old cluster is taken apart while groups still wait for their start here. And an unstable offset is merely hidden.
+        // After a promotion the source may be decommissioned while groups have yet to start in the target, so
+        // removals are not copied. An unstable offset is only hidden, not removed.
         let keeps_all =
             pair.copy.phase.is_own() || group.unstable_topics.iter().any(|topic| topic == pair.name);
         let is_paused =
@@ -361,7 +387,8 @@ impl<'a> Here<'a> {
         if wanted.iter().any(|it| differs(&it)) { wanted } else { Vec::new() }
     }
 
-    /// Says what is wrong with a group that works on this topic here.
+    /// Checks a group that is active on this topic in the target, and adds any offset conflict or finding to
+    /// `comparison`.
     fn judge_moved(&self, pair: &Pair<'_>, movement: Movement, compared: &mut Compared) {
         let group = pair.group;
         let key = (group.id.clone(), pair.name.to_owned());
@@ -418,7 +445,8 @@ impl<'a> Here<'a> {
         )
     }
 
-    /// The groups that have read records here which the cuts in `after` drop for good. Each comes with that topic.
+    /// Returns the (group id, topic name) pairs for groups that have consumed records in the target which the
+    /// new truncations in `after` drop permanently.
     pub fn truncated_groups(&self, after: &MetadataImage) -> Vec<(String, String)> {
         let is_dropped = |at: TopicPartition, offset: Offset| {
             let (Some(old), Some(new)) =
@@ -426,7 +454,8 @@ impl<'a> Here<'a> {
             else {
                 return false;
             };
-            // After the other stops, the same records come again.
+            // If a partition stopped for a reason other than divergence, the mirror copies the same records
+            // again.
             let has_diverged = self
                 .reports
                 .get(&at)
@@ -454,7 +483,8 @@ impl<'a> Here<'a> {
 }
 
 impl Pair<'_> {
-    /// What makes our offsets equal to the source's, in the order of the partitions.
+    /// Returns the commits that make the group's target offsets equal to its source offsets, sorted by
+    /// partition.
     fn replacement(&self) -> Vec<(TopicPartition, Offset, String)> {
         let partitions = SortedSet::from_iter(self.theirs.keys().chain(self.ours.offsets.keys()).copied());
         let entry = |partition| {
@@ -465,7 +495,8 @@ impl Pair<'_> {
         partitions.into_iter().map(entry).collect()
     }
 
-    /// The first partition whose offsets, ours and the source's, meet a condition.
+    /// Returns the first partition with a source offset for which `predicate(target offset, source offset)`
+    /// holds.
     fn first(&self, is_it: impl Fn(Option<Offset>, Offset) -> bool) -> Option<PartitionIndex> {
         let ours = |index| self.ours.offsets.get(index).map(|(offset, _)| *offset);
         self.theirs.iter().find(|(index, (theirs, _))| is_it(ours(*index), *theirs)).map(|(index, _)| *index)

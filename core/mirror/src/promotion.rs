@@ -1,4 +1,5 @@
-//! Whether a mirror topic has everything, so that producers may be let in.
+//! Checks whether a mirror topic contains all records of its source topic, so that a promotion can make it
+//! writable.
 
 use crate::finding::{Finding, Verdict};
 use crate::status::{CopyState, PartitionReport, Reports, Stop};
@@ -7,33 +8,36 @@ use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
 use std::time::Duration;
 
-/// The source's ends have to stand still for so long. Producers that have stopped may still have requests on their way.
+/// How long the source's end offsets must stay unchanged before a promotion. Producers that have stopped may
+/// still have requests in flight.
 pub const STILLNESS: Duration = Duration::from_secs(1);
 
-/// A promotion that nobody asks about for so long is given up. It must not happen by itself at the writers' next pause.
+/// The controller abandons a promotion if no command retries it for this long. Otherwise an unattended
+/// promotion could complete the next time that the producers pause.
 pub const LAPSE: Duration = Duration::from_secs(15);
 
-/// A topic at the source, at one moment.
+/// A snapshot of the end offsets of one topic at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceEnds {
-    /// Its id; zero if the source has none.
+    /// The topic's id at the source, or zero if the source has no topic ids.
     pub id: TopicId,
-    /// Its partitions, in order.
+    /// The end offsets of each partition, in order of partition index.
     pub partitions: Vec<SourceEnd>,
 }
 
-/// A partition at the source, at one moment.
+/// A snapshot of the end offsets of one partition at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceEnd {
-    /// The epoch of its leader.
+    /// The partition's leader epoch at the source.
     pub leader_epoch: LeaderEpoch,
-    /// Its high watermark.
+    /// The partition's high watermark at the source.
     pub end: Offset,
-    /// Its last stable offset.
+    /// The partition's last stable offset at the source.
     pub stable: Offset,
 }
 
-/// What keeps a topic from its promotion, in sentences. Nothing if every replica in sync has all that the source has.
+/// Returns the reasons why a topic cannot be promoted yet, as messages for the operator. The list is empty if
+/// every in-sync replica has all of the source's records.
 pub fn hindrances(image: &MetadataImage, id: TopicId, source: &SourceEnds, reports: &Reports) -> Vec<String> {
     let (Some(topic), Some(copy)) = (image.topic_by_id(id), image.mirrors().topic(id)) else {
         return vec!["a topic was deleted meanwhile".to_owned()];
@@ -56,14 +60,15 @@ pub fn hindrances(image: &MetadataImage, id: TopicId, source: &SourceEnds, repor
     found
 }
 
-/// A finding for each stopped partition of a topic. No waiting mends those.
+/// Returns a finding for each stopped partition of a topic. Waiting does not resolve these findings.
 pub fn stops(image: &MetadataImage, id: TopicId, reports: &Reports) -> Vec<Finding> {
     let Some(topic) = image.topic_by_id(id) else { return Vec::new() };
     let finding = |(_, stop)| Finding::of_topic(Verdict::Differs, &topic.name, format!("{stop}."));
     stopped_partitions(topic, reports).into_iter().map(finding).collect()
 }
 
-/// The partitions of a topic whose present leaders have stopped.
+/// Returns the report and the stop reason of each partition of `topic` whose current leader has stopped
+/// copying.
 pub(crate) fn stopped_partitions<'a>(
     topic: &Topic,
     reports: &'a Reports,
@@ -80,7 +85,8 @@ pub(crate) fn stopped_partitions<'a>(
     stops
 }
 
-/// Whether a report is of the partition's present leader. Another one may have another log.
+/// Whether a report comes from the partition's current leader epoch. An earlier leader may have had a different
+/// log.
 pub(crate) fn is_current(report: &PartitionReport, state: &PartitionState) -> bool {
     guard!(MirrorReportEpoch, report.leader_epoch == state.leader_epoch)
 }

@@ -1,4 +1,5 @@
-//! Which topics, groups and ACLs of a source a mirror copies.
+//! Decides which topics, groups and ACLs of the source a mirror copies, from the patterns in the mirror's
+//! definition.
 
 use crate::finding::{Finding, Verdict};
 use crate::message::Refusal;
@@ -6,10 +7,12 @@ use highwater_core::metadata::{Mirror, MirrorOptions, is_internal, validate_topi
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::Acl;
 
-/// A topic of Kafka's tiering, which Kafka does not call internal.
+/// The metadata topic of Kafka's tiered storage. Kafka does not flag it as internal, but a mirror treats it as
+/// internal.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 
-/// How the topics begin that a vendor's own software writes for as long as its cluster runs.
+/// Pairs of a topic name prefix and a vendor, for topics that the vendor's own software writes as long as the
+/// source cluster runs.
 const VENDOR_PREFIXES: [(&str, &str); 10] = [
     ("__amazon_msk_", "Amazon MSK"),
     ("_confluent", "Confluent"),
@@ -23,7 +26,7 @@ const VENDOR_PREFIXES: [(&str, &str); 10] = [
     ("__KafkaCruiseControl", "Cruise Control"),
 ];
 
-/// See the [module](self).
+/// The compiled patterns that select the topics, groups and ACLs that a mirror copies.
 #[derive(Clone, Debug)]
 pub struct Selection {
     topics: Pattern,
@@ -31,30 +34,33 @@ pub struct Selection {
     excluded_topics: Option<Pattern>,
     excluded_groups: Option<Pattern>,
     excluded_acls: Option<Pattern>,
-    /// The plain beginnings of the alternatives in the pattern for topics.
+    /// The literal prefix of each alternative in the topic pattern. A vendor's topic is copied only if it
+    /// starts with one of these prefixes.
     beginnings: Vec<String>,
-    /// The topics that the pattern names in plain words. A source shows others only to those who may describe them.
+    /// The topics that the topic pattern names literally. The mirror queries them by name, because the source
+    /// lists only the topics that the mirror's user may describe.
     pub named_topics: Vec<String>,
-    /// Whether ACLs and quotas are copied.
+    /// Whether the mirror copies ACLs and quotas.
     pub copies_rules: bool,
-    /// Whether a schema registry is copied.
+    /// Whether the mirror copies a schema registry.
     pub copies_schemas: bool,
 }
 
-/// What becomes of a topic of the source.
+/// Whether a mirror copies a topic of the source, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
     Copied,
-    /// Each cluster has its own.
+    /// The topic is not copied because it is internal: each cluster has its own.
     Internal,
-    /// The operator has left it out.
+    /// The topic is not copied because it does not match `--topics`, or matches `--exclude-topics`.
     Excluded,
-    /// It belongs to this vendor, and the operator has not named it.
+    /// The topic is not copied because it belongs to the named vendor's software, and the operator has not
+    /// selected it explicitly.
     Vendor(&'static str),
 }
 
 impl Selection {
-    /// Compiles a mirror's patterns.
+    /// Compiles the patterns of a mirror. Returns a rejection if a pattern is invalid.
     pub fn of(mirror: &Mirror, options: &MirrorOptions) -> Result<Self, Refusal> {
         let compile = |what: &str, text: &str| {
             Pattern::compile(text, PatternLimits::FILTER).map_err(|error| {
@@ -81,7 +87,8 @@ impl Selection {
         })
     }
 
-    /// What becomes of a topic. `has_mirror_maker` tells whether a topic beside it [is MirrorMaker's](is_of_mirror_maker).
+    /// Decides whether the mirror copies the topic `name`. `has_mirror_maker` indicates whether the source has
+    /// any [MirrorMaker state topic](is_mirror_maker_topic).
     pub fn choice(&self, name: &str, has_mirror_maker: bool) -> Choice {
         if is_internal(name) || name == REMOTE_LOG_METADATA {
             return Choice::Internal;
@@ -92,14 +99,17 @@ impl Selection {
         self.unnamed_vendor(name, has_mirror_maker).map_or(Choice::Copied, Choice::Vendor)
     }
 
-    /// Whether `--exclude-topics` names a topic. One of an earlier wave merely no longer matches `--topics`.
+    /// Whether `--exclude-topics` matches a topic. Returns `false` for a topic that merely does not match
+    /// `--topics`, such as a topic from an earlier wave of the migration.
     pub fn excludes_topic(&self, name: &str) -> bool {
         matches(self.excluded_topics.as_ref(), name)
     }
 
-    /// The vendor to whom a topic belongs, unless the operator has asked for it by its name or by the beginning of that.
+    /// Returns the vendor whose software owns the topic. Returns `None` for other topics, and if the operator
+    /// has selected the topic explicitly by its name or a prefix.
     pub fn unnamed_vendor(&self, name: &str, has_mirror_maker: bool) -> Option<&'static str> {
-        // Applications have topics of this name, too.
+        // Applications also use the name `heartbeats`, so it indicates MirrorMaker only if the source has
+        // MirrorMaker's other topics.
         let is_heartbeats = has_mirror_maker && name.rsplit('.').next() == Some("heartbeats");
         let vendor = if is_heartbeats || is_of_mirror_maker(name) {
             "MirrorMaker"
@@ -110,17 +120,18 @@ impl Selection {
         (!is_named).then_some(vendor)
     }
 
-    /// Whether a group's offsets and settings are copied.
+    /// Whether the mirror copies the offsets and settings of this group.
     pub fn has_group(&self, id: &str) -> bool {
         self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
     }
 
-    /// Whether `--groups` does not match a group, and `--exclude-groups` does not name it either.
+    /// Whether a group matches neither `--groups` nor `--exclude-groups`, so that it is not copied although the
+    /// operator has not excluded it explicitly.
     pub fn overlooks_group(&self, id: &str) -> bool {
         !self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
     }
 
-    /// Whether an ACL is copied.
+    /// Whether the mirror copies an ACL: `--exclude-acls` matches neither its principal nor its resource name.
     pub fn has_acl(&self, acl: &Acl) -> bool {
         let user = acl.principal.strip_prefix("User:").unwrap_or(&acl.principal);
         [&*acl.principal, user, &*acl.name].iter().all(|text| !matches(self.excluded_acls.as_ref(), text))
@@ -128,7 +139,7 @@ impl Selection {
 }
 
 impl Choice {
-    /// What is to be said of a topic that is not copied.
+    /// Returns the finding that explains why `topic` is not copied, or `None` for a copied or internal topic.
     pub fn finding(self, topic: &str) -> Option<Finding> {
         let (verdict, text) = match self {
             Self::Copied | Self::Internal => return None,
@@ -144,7 +155,7 @@ impl Choice {
     }
 }
 
-/// Whether it is one of the topics in which MirrorMaker 2 keeps its state.
+/// Whether `name` is one of the topics in which MirrorMaker 2 stores its state.
 pub fn is_of_mirror_maker(name: &str) -> bool {
     name.ends_with(".checkpoints.internal") || (name.starts_with("mm2-") && name.ends_with(".internal"))
 }

@@ -1,4 +1,5 @@
-//! The settings that the copy of a topic gets.
+//! Derives the settings of a mirror topic from the settings of its source topic, and reports the remaining
+//! differences as findings.
 
 use crate::catalog::SourceTopic;
 use crate::finding::{Finding, Verdict};
@@ -7,8 +8,9 @@ use highwater_core::config::{ConfigMap, Layers, TOPIC, list, validate_topic};
 use highwater_core::metadata::{MirrorOptions, SettingRule, keeps_less};
 use highwater_core::sorted::SortedSet;
 
-/// Where the source's default for one of these is not ours, it becomes the topic's own setting. Otherwise a move would change in
-/// silence how long records stay, or which are taken.
+/// The settings whose source default becomes an explicit setting of the mirror topic if the target's default
+/// differs. Otherwise a migration would silently change how long records are retained, or which records are
+/// accepted.
 const CARRIED_DEFAULTS: [&str; 11] = [
     CLEANUP_POLICY,
     "compression.type",
@@ -27,32 +29,35 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
-/// The copy of a topic.
+/// The properties of a mirror topic in the target that determine how the source topic's settings are
+/// translated.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicCopy<'a> {
-    /// The settings of this cluster's brokers.
+    /// The configuration layers of the target's brokers, which supply the defaults.
     pub layers: &'a Layers<'a>,
-    /// What is set for it so far. `None` while it is being created.
+    /// The settings that are currently set explicitly on the mirror topic. `None` while the topic is being
+    /// created.
     pub present: Option<&'a ConfigMap>,
-    /// How many replicas each of its partitions has at least.
+    /// The smallest replica count among the mirror topic's partitions.
     pub replicas: usize,
-    /// Whether its mirror has `--keep-longer`.
+    /// Whether the mirror was created with `--keep-longer`, so that the target's retention deletes records
+    /// instead of the source's.
     pub keeps_longer: bool,
-    /// Its mirror's other options.
+    /// The mirror's options, which list the excluded settings.
     pub options: &'a MirrorOptions,
 }
 
-/// The settings of a mirror topic.
+/// The result of translating a source topic's settings for its mirror topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Translated {
-    /// All that is set for it.
+    /// All settings to set explicitly on the mirror topic.
     pub settings: ConfigMap,
-    /// Where it differs from the source.
+    /// A finding for each difference that remains between the mirror topic and the source topic.
     pub findings: Vec<Finding>,
 }
 
 impl TopicCopy<'_> {
-    /// The settings that it gets from this topic.
+    /// Computes the mirror topic's settings from the settings of the `source` topic.
     pub fn translate(&self, source: &SourceTopic) -> Translated {
         let nothing = ConfigMap::new();
         let present = self.present.unwrap_or(&nothing);
@@ -92,18 +97,20 @@ impl TopicCopy<'_> {
         translated
     }
 
-    /// The value that applies here with these settings. `None` if there is no such setting.
+    /// Returns the effective value of the setting `name` in the target, given the topic's explicit `settings`.
+    /// Returns `None` if the target has no such setting.
     fn value(&self, settings: &ConfigMap, name: &str) -> Option<String> {
         Some(self.layers.topic(settings, TOPIC.definition(name)?).text?.trim().to_owned())
     }
 
-    /// What has to be set for the copy, so that it behaves as the source's topic does.
+    /// Returns the value to set explicitly so that the mirror topic behaves like the source topic, or `None` if
+    /// the target's default should apply.
     fn copied_value(&self, source: &SourceTopic, name: &str) -> Option<String> {
         let (theirs, default) = (source.setting(name)?, self.value(&ConfigMap::new(), name));
         let number = |text: &str| text.parse::<usize>().unwrap_or(1);
         let is_carried = source.settings.contains_key(name)
             || default.is_some_and(|default| match name {
-                // Of two defaults that protect records, the safer one applies.
+                // For the two settings that protect against data loss, the safer of the two defaults applies.
                 MIN_INSYNC_REPLICAS => number(theirs) > number(&default),
                 UNCLEAN_ELECTION => is_same(theirs, "false") && !is_same(theirs, &default),
                 _ => CARRIED_DEFAULTS.contains(&name) && !is_same(theirs, &default),
@@ -130,7 +137,8 @@ impl TopicCopy<'_> {
         });
     }
 
-    /// What is to be said of one setting, if the copy does not get the source's value.
+    /// Returns the verdict and text of a finding if the setting `name` has a different value in the target than
+    /// at the source.
     fn compare(&self, source: &SourceTopic, settings: &ConfigMap, name: &str) -> Option<(Verdict, String)> {
         let (ours, theirs) = (self.value(settings, name)?, source.setting(name)?);
         if is_same(&ours, theirs) {
@@ -175,13 +183,15 @@ impl TopicCopy<'_> {
     }
 }
 
-/// Whether no record fits a topic with this setting. People make a topic read-only that way.
+/// Whether the setting is a `max.message.bytes` so small that no record fits. Operators use such a value to
+/// make a topic read-only.
 fn is_fence(name: &str, value: Option<&str>) -> bool {
     name == "max.message.bytes"
         && value.is_some_and(|value| value.parse().is_ok_and(|bytes: usize| bytes <= HEADER_BYTES))
 }
 
-/// Whether two values mean the same, however each cluster writes lists and fractions.
+/// Whether two setting values are equivalent, ignoring the case and order of list items and the formatting of
+/// fractions.
 fn is_same(one: &str, other: &str) -> bool {
     let words = |text| SortedSet::from_iter(list(text).map(str::to_ascii_lowercase));
     let is_fraction = one.contains('.') || other.contains('.');

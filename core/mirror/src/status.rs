@@ -1,4 +1,5 @@
-//! How a mirror is: what leaders report, and what `mirror status`, the page and the metrics show.
+//! The status of a mirror: the reports of the partition leaders, and the summary that `mirror status`, the web
+//! UI and the metrics display.
 
 use crate::finding::{Finding, Verdict};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicPartition};
@@ -9,53 +10,60 @@ use serde::{Deserialize, Serialize};
 
 pub use highwater_core::metadata::MirrorStop as Stop;
 
-/// The reports of the leaders that have answered.
+/// The reports of the mirror's partition leaders, by partition. A partition has no entry if its leader has not
+/// replied.
 pub type Reports = SortedMap<TopicPartition, PartitionReport>;
 
-/// A mirror as the active controller sees it.
+/// The status of a mirror, as the active controller reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorStatus {
     pub name: String,
-    /// What it copies. The client's settings are left out.
+    /// The mirror's definition, without the client settings, which contain secrets.
     pub mirror: Mirror,
-    /// The controller's clock.
+    /// The controller's wall-clock time when it produced this status.
     pub now: Timestamp,
-    /// When this controller last copied topics, settings and offsets.
+    /// When this controller last copied topics, settings and group offsets. `None` if it has not done so yet.
     pub synced_at: Option<Timestamp>,
-    /// Why it cannot do that.
+    /// The failure that currently prevents the controller from copying topics, settings and group offsets, if
+    /// any.
     pub trouble: Option<Failure>,
-    /// What cannot come along, in sentences.
+    /// Messages for the operator about items that the mirror cannot copy.
     pub notes: Vec<String>,
-    /// The groups whose offsets follow the source.
+    /// The ids of the groups whose offsets follow the source.
     pub copied_groups: Vec<String>,
-    /// The groups that have worked here, and keep their own offsets.
+    /// The ids of the groups that have been active in the target and therefore keep their own offsets.
     pub moved_groups: Vec<String>,
-    /// Its topics, by name.
+    /// The status of each of the mirror's topics, sorted by name.
     pub topics: Vec<TopicStatus>,
-    /// What commands of earlier releases could not read. It travels beside the status.
+    /// The fields that the command-line tools of earlier releases cannot decode. They are not serialized with
+    /// the status; the reply to `Describe` carries them separately.
     #[serde(skip)]
     pub details: Details,
 }
 
-/// The rest of a [`MirrorStatus`].
+/// The part of a [`MirrorStatus`] that is sent separately, because earlier releases cannot decode it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
-    /// The mirror's other options.
+    /// The mirror's exclusions and its tiering option.
     pub options: MirrorOptions,
-    /// What the last comparison has found. `None` if this controller has made none, or is of an earlier release.
+    /// The findings of the last comparison of source and target. `None` if this controller has not compared
+    /// them yet, or runs an earlier release.
     pub findings: Option<Vec<Finding>>,
-    /// The groups that follow the source, and have members or keep committing there.
+    /// The ids of the groups that follow the source and still have members there, or keep committing there.
     pub active_groups: Vec<String>,
-    /// The groups whose offsets here are not right, or not known to be.
+    /// The ids of the groups whose offsets in the target are wrong, or not known to be correct.
     pub unsettled_groups: Vec<String>,
-    /// The topics that have missed offsets, also if the operator has accepted that.
+    /// The topics in which the source deleted offsets before they were copied, even if the operator has
+    /// accepted the loss.
     pub topics_with_gaps: Vec<String>,
-    /// When each topic had everything at least, as the metadata remember it.
+    /// For each topic name, the latest time at which the topic is known to have been caught up with the source,
+    /// according to the metadata.
     pub current_at: SortedMap<String, Timestamp>,
 }
 
 impl MirrorStatus {
-    /// All that differs or is not known to be equal, as of the last comparison.
+    /// Returns the findings of the last comparison. Prepends a finding with the verdict `Unknown` if the
+    /// comparison failed or has not run yet.
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings = self.details.findings.clone().unwrap_or_default();
         let why = match (&self.trouble, &self.details.findings) {
@@ -73,100 +81,108 @@ impl MirrorStatus {
     }
 }
 
-/// A topic of a mirror.
+/// The status of one mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicStatus {
-    /// Its name, here and at the source.
+    /// The topic's name, which is the same in source and target.
     pub name: String,
-    /// Who writes to it.
+    /// The topic's phase, which determines whether the mirror or producers write to it.
     pub phase: MirrorPhase,
-    /// Whether it or its mirror is paused.
+    /// Whether the topic or its entire mirror is paused.
     pub is_paused: bool,
-    /// How many offsets the source has behind the end at which producers were let in here.
+    /// The number of offsets that were appended at the source beyond the end offsets at which the topic became
+    /// writable in the target.
     pub grown: i64,
-    /// Its partitions, in order.
+    /// The status of each partition, in order of partition index.
     pub partitions: Vec<PartitionStatus>,
 }
 
-/// A partition of a mirror topic.
+/// The status of one partition of a mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionStatus {
-    /// Its number.
+    /// The partition's index in its topic.
     pub index: PartitionIndex,
-    /// Who leads it here.
+    /// The partition's leader in the target, if it has one.
     pub leader: Option<BrokerId>,
-    /// `None` if the leader has not answered, and after a promotion.
+    /// The leader's report. `None` if the leader has not replied, and after a promotion.
     pub report: Option<PartitionReport>,
 }
 
-/// What a leader says of its copy.
+/// A target leader's report on the copying of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionReport {
-    /// Our partition.
+    /// The partition's id in the target.
     pub partition: TopicPartition,
-    /// The leadership that reports.
+    /// The leader epoch of the target leader that produced this report.
     pub leader_epoch: LeaderEpoch,
-    /// What it does.
+    /// The state of the copying.
     pub state: CopyState,
-    /// Our log's start.
+    /// The log start offset in the target.
     pub start: Offset,
-    /// Our log's end.
+    /// The log end offset in the target.
     pub end: Offset,
-    /// Every replica in sync has the log up to here. `None` while a new leader does not know that.
+    /// The offset up to which every in-sync replica in the target has the log. `None` until a new leader has
+    /// determined it.
     pub committed: Option<Offset>,
-    /// The source's log, as this leader last heard of it.
+    /// The source partition's offsets as this leader last received them. `None` if it has received none yet.
     pub source: Option<SourceLog>,
-    /// The copy has all that the source had at this time.
+    /// The latest time for which the copy contains all records that the source had at that time. `None` if this
+    /// leader has never caught up.
     pub current_at: Option<Timestamp>,
-    /// How many offsets the source had deleted before this leader could fetch them.
+    /// The number of offsets that the source deleted before this leader could fetch them.
     pub missed: i64,
-    /// The last such offsets: the first, and the one behind the last.
+    /// The most recent range of offsets that the source deleted before they were fetched, as (inclusive start,
+    /// exclusive end).
     pub last_missed: Option<(Offset, Offset)>,
-    /// How many bytes this leader has copied.
+    /// The number of bytes that this leader has copied.
     pub bytes: u64,
-    /// The oldest transactions that have no marker yet: each producer, and its first offset.
+    /// The producer id and first offset of the oldest open transactions in the copied log.
     pub open_transactions: Vec<(ProducerId, Offset)>,
 }
 
-/// A partition at the source.
+/// The offset range of a source partition, as its leader reported it at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceLog {
-    /// Its log start.
+    /// The log start offset at the source.
     pub start: Offset,
-    /// Its high watermark.
+    /// The high watermark at the source.
     pub end: Offset,
-    /// The epoch of the leader that said so.
+    /// The leader epoch of the source leader that reported these offsets.
     pub leader_epoch: LeaderEpoch,
-    /// When that leader was asked.
+    /// When the mirror sent the request that returned these offsets.
     pub at: Timestamp,
 }
 
-/// What a leader does with its copy.
+/// The state of the copying of one partition, as its target leader reports it.
+///
+/// A partition goes from `Starting` to `Copying`. An error leads to `Waiting` until a retry succeeds, and a
+/// problem that retries cannot fix leads to `Stopped`. A new leader or a `resume` returns to `Starting`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyState {
-    /// It finds the source's leader, and compares the logs.
+    /// The target leader is locating the source's leader and comparing the two logs.
     Starting,
-    /// The logs agree, and it fetches.
+    /// The logs match, and the target leader is fetching from the source.
     Copying,
-    /// It was told to rest.
+    /// Copying is suspended, because the operator paused the topic or mirror, or started a failover.
     Paused,
-    /// It cannot fetch, and tries again by itself.
+    /// The target leader cannot fetch from the source, and retries automatically.
     Waiting(Failure),
-    /// It keeps its records, and needs the operator.
+    /// Copying has stopped and needs an operator's action. The partition keeps its records.
     Stopped(Stop),
 }
 
-/// Something that fails for now.
+/// A failure of a mirror operation that is being retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// When it first failed.
+    /// When the first attempt in this series of failures failed.
     pub since: Timestamp,
-    /// Why it last failed.
+    /// The error message of the most recent attempt.
     pub why: String,
 }
 
 impl Failure {
-    /// Notes one more failure. Returns whether it is the first.
+    /// Records another failed attempt in `failure`, keeping the time of the first attempt. Returns `true` if
+    /// this attempt is the first to fail.
     pub fn note(trouble: &mut Option<Self>, now: Timestamp, why: String) -> bool {
         let before = trouble.take();
         *trouble = Some(Self { since: before.as_ref().map_or(now, |before| before.since), why });
@@ -175,17 +191,19 @@ impl Failure {
 }
 
 impl PartitionReport {
-    /// How many offsets of the source the copy lacks, as of [`SourceLog::at`].
+    /// Returns the number of source offsets that are not copied yet, as of [`SourceLogStatus::requested_at`].
+    /// `None` if the source's offsets are unknown.
     pub fn lag_records(&self) -> Option<i64> {
         self.source.map(|source| (source.end.0 - self.end.max(source.start).0).max(0))
     }
 
-    /// Whether this cluster has deleted records that the source had when it was last seen.
+    /// Whether the target has deleted records that the source still had when it last reported its offsets.
     pub fn starts_later(&self) -> bool {
         self.source.is_some_and(|source| source.start < self.start)
     }
 
-    /// For how long the copy has not been known to have everything. `None` if this leader never had.
+    /// Returns the milliseconds since the copy was last known to be caught up with the source. `None` if this
+    /// leader has never caught up.
     pub fn lag_ms(&self, now: Timestamp) -> Option<i64> {
         if self.state == CopyState::Copying && self.lag_records() == Some(0) {
             return Some(0);

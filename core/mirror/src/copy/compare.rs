@@ -1,34 +1,38 @@
-//! Whether the source still has what was copied, and from where on it has not.
+//! Detects whether a copied log has diverged from the source's log, and finds the first diverging offset.
 //!
-//! Our batches have our leader epochs, so the logs are compared by their batches. Two logs of one partition that have the same
-//! batch at an offset are taken for equal up to there. So the last batch decides, and a bisection finds the first difference.
+//! Copied batches carry the target's leader epochs, so the logs are compared by their batches instead of their
+//! epochs. Two logs of one partition that have the same batch at an offset are assumed to be equal up to that
+//! offset. Comparing the last batch therefore detects a divergence, and a binary search finds its first offset.
 
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;
 
-/// A comparison that waits for one batch of the source.
+/// One step of a log comparison: a target batch that waits to be compared with the source's batch at the same
+/// offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Probe {
-    /// Our batch.
+    /// The header of the target's batch to compare.
     pub(super) ours: BatchHeader,
-    /// Before it, the logs agree or cannot be compared.
+    /// The lower bound of the search: before this offset, the logs match or cannot be compared.
     pub(super) agreed: Offset,
-    /// From it on, they differ. `None` while the last batch is compared.
+    /// The upper bound of the search: from this offset on, the logs differ. `None` while the target's last
+    /// batch is being compared.
     pub(super) differs: Option<Offset>,
 }
 
-/// How far a comparison is.
+/// The result of one step in comparing a copied log with the source's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The source has all of the copy.
+    /// The source's log contains all copied batches.
     Agrees,
-    /// The first offset at which it has not.
+    /// The logs differ, starting at this offset.
     Diverged(Offset),
-    /// Another batch is needed.
+    /// The comparison needs another batch from the source.
     Ask(Probe),
 }
 
-/// Goes on looking for the first difference, which lies between `agreed` and `differs`.
+/// Continues the binary search for the first diverging offset, which lies between `matches_before` and
+/// `differs_from`.
 pub(super) fn bisect(
     agreed: Offset,
     mut differs: Offset,
@@ -47,7 +51,8 @@ pub(super) fn bisect(
 }
 
 impl Probe {
-    /// Takes the source's first batch from our batch's offset on.
+    /// Continues the comparison once the source's batch has arrived. `is_same` indicates whether that batch
+    /// matches the probed target batch.
     pub(super) fn answered(
         self,
         is_same: bool,
@@ -62,13 +67,14 @@ impl Probe {
     }
 }
 
-/// Whether `theirs`, the source's first batch from the offset of `ours` on, shows that the source has or had `ours`.
+/// Whether the source has, or had before compaction, the batch `target_batch`. `source_batch` is the source's
+/// first batch at or after the same offset.
 pub(super) fn is_same(ours: &BatchHeader, theirs: &BatchHeader, is_compacted: bool) -> bool {
     if is_compacted && theirs.base_offset >= ours.next_offset() {
-        // The source's cleaner has removed it, and nothing is left to compare.
+        // The source's cleaner has removed the batch, so nothing is left to compare.
         return true;
     }
-    // A cleaner keeps these, whichever records it removes.
+    // Compaction preserves these header fields, whichever records it removes.
     let identity = |it: &BatchHeader| {
         (
             it.base_offset,
@@ -83,12 +89,12 @@ pub(super) fn is_same(ours: &BatchHeader, theirs: &BatchHeader, is_compacted: bo
     identity(ours) == identity(theirs) && (ours.crc == theirs.crc || was_cleaned)
 }
 
-/// Whether a cleaner has written the batch anew.
+/// Whether a log cleaner has rewritten the batch.
 fn is_cleaned(batch: &BatchHeader) -> bool {
     lacks_records(batch) || batch.attributes.has_delete_horizon()
 }
 
-/// Whether a cleaner has removed records from the batch.
+/// Whether a log cleaner has removed records from the batch.
 pub(super) const fn lacks_records(batch: &BatchHeader) -> bool {
     batch.record_count <= batch.last_offset_delta
 }

@@ -1,19 +1,22 @@
-//! What is asked of one broker of the source: one request at a time, and one fetch session for all its partitions (KIP-227).
+//! The copier's request state for one source broker: at most one request in flight, and one fetch session for
+//! all of the broker's partitions (KIP-227).
 
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_protocol::messages::FetchPartition;
 
-/// A request that is under way.
+/// A Fetch or ListOffsets request to a source broker whose response has not arrived yet.
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) at: Timestamp,
-    /// The partitions whose ends it asks for, each with the epoch that it names.
+    /// The partitions of a ListOffsets request, each with the source leader epoch that the request specifies.
+    /// Empty for a fetch.
     pub(super) ends: SortedMap<TopicPartition, i32>,
 }
 
-/// The partitions of one fetch.
+/// The session id, session epoch and partition changes to send in one Fetch request. A full fetch lists all
+/// partitions as changed.
 #[derive(Debug, Default)]
 pub(super) struct Delta {
     pub(super) session_id: i32,
@@ -22,31 +25,35 @@ pub(super) struct Delta {
     pub(super) forgotten: Vec<TopicPartition>,
 }
 
+/// The fetch session with one source broker, and the request that is in flight to it.
 #[derive(Debug, Default)]
 pub(super) struct Link {
-    /// The partitions as the source knows them from the last fetch, each with the number of the fetch that named it last.
+    /// The partitions in the fetch session as of the last fetch, each with the sequence number of the fetch
+    /// that last changed it.
     session: SortedMap<TopicPartition, (FetchPartition, u64)>,
-    /// The number of the last fetch.
+    /// The sequence number of the last fetch.
     fetches: u64,
-    /// What the next fetch changes.
+    /// The changes that the next fetch makes to the session. `None` removes the partition.
     changes: SortedMap<TopicPartition, Option<FetchPartition>>,
-    /// The partitions that wait for their start and end.
+    /// The partitions that wait for a ListOffsets request for their start and end offsets.
     pub(super) ends: SortedSet<TopicPartition>,
-    /// 0 while the source keeps no session for us.
+    /// The id of the fetch session, or 0 while the source has no session for this link.
     session_id: i32,
     session_epoch: i32,
     is_outdated: bool,
-    /// Counts fetches without a session, so that another partition comes first in each.
+    /// The number of full fetches so far. It rotates the partition order, so that each full fetch starts with a
+    /// different partition.
     full_fetches: usize,
     pub(super) asked: Option<Asked>,
-    /// The number of the last fetch that was answered, and when it was sent.
+    /// The sequence number and send time of the last fetch whose response was processed.
     heard: Option<(u64, Timestamp)>,
-    /// The source has asked for a pause (KIP-219).
+    /// The earliest time for the next request, if the source has throttled the mirror (KIP-219).
     pub(super) not_before: Option<Instant>,
 }
 
 impl Link {
-    /// The next fetch is to have this of a partition, or nothing.
+    /// Sets the parameters with which the next fetch requests a partition. `None` removes the partition from
+    /// the session.
     pub(super) fn set(&mut self, id: TopicPartition, wanted: Option<FetchPartition>) {
         if self.session.get(&id).map(|(asked, _)| asked) == wanted.as_ref() {
             self.changes.remove(&id);
@@ -55,45 +62,49 @@ impl Link {
         }
     }
 
-    /// What the last fetch asked of a partition, unless the partition has moved on since.
+    /// Returns the parameters with which the last fetch requested a partition, unless they have changed since.
     pub(super) fn still_asked(&self, id: TopicPartition) -> Option<&FetchPartition> {
         self.session.get(&id).filter(|_| !self.changes.contains_key(&id)).map(|(asked, _)| asked)
     }
 
-    /// The offset that a partition asks for, and when the last answered fetch with that offset was sent.
+    /// Returns a partition's fetch offset, and the send time of the last completed fetch with that offset.
+    /// `None` if no such fetch has completed, or a change to the partition is pending.
     pub(super) fn last_heard(&self, id: TopicPartition) -> Option<(Offset, Timestamp)> {
         let ((asked, since), (answered, at)) = (self.session.get(&id)?, self.heard?);
         (*since <= answered && !self.changes.contains_key(&id)).then_some((Offset(asked.fetch_offset), at))
     }
 
-    /// The answer to the last fetch, which was sent at this time, is taken.
+    /// Records that the response to the last fetch, which was sent at `sent_at`, has been processed.
     pub(super) const fn heard(&mut self, at: Timestamp) {
         self.heard = Some((self.fetches, at));
     }
 
-    /// The next fetch closes the session, and opens another one with all partitions.
+    /// Makes the next fetch close the session and open a new session with all partitions.
     pub(super) const fn ask_anew(&mut self) {
         self.is_outdated = true;
     }
 
-    /// Whether the last fetch named only what had changed.
+    /// Whether the last fetch was incremental, listing only the partitions that had changed.
     pub(super) const fn is_incremental(&self) -> bool {
         self.session_epoch != 0
     }
 
-    /// All partitions that it has or is about to have.
+    /// Returns all partitions that are in the fetch session, have a pending session change, or wait for a
+    /// ListOffsets request.
     pub(super) fn partitions(&self) -> SortedSet<TopicPartition> {
         self.session.keys().chain(self.changes.keys()).chain(&self.ends).copied().collect()
     }
 
-    /// The partitions for which it will ask again.
+    /// Returns the partitions that this link will request again, omitting partitions that are only waiting to
+    /// be removed from the session.
     pub(super) fn wanted_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions()
             .into_iter()
             .filter(|id| self.changes.get(id) != Some(&None) || self.ends.contains(id))
     }
 
-    /// The next fetch. `None` if no partition wants one.
+    /// Applies the pending changes to the session and returns the contents of the next fetch. Returns `None` if
+    /// the session has no partitions.
     pub(super) fn next_fetch(&mut self) -> Option<Delta> {
         if std::mem::take(&mut self.is_outdated) {
             self.session_epoch = 0;
@@ -120,7 +131,7 @@ impl Link {
         if self.session_epoch == 0 {
             delta.forgotten.clear();
             delta.changed = self.session.iter().map(|(id, (wanted, _))| (*id, wanted.clone())).collect();
-            // Only the first partition with records may exceed its limit of bytes.
+            // Only the first partition with records may exceed its byte limit, so the order rotates.
             let first = self.full_fetches % delta.changed.len();
             delta.changed.rotate_left(first);
             self.full_fetches = self.full_fetches.wrapping_add(1);
@@ -128,18 +139,20 @@ impl Link {
         Some(delta)
     }
 
-    /// The source has answered a fetch. With a full cache of sessions it names none.
+    /// Updates the session after a successful fetch response. `session_id` is 0 if the source created no
+    /// session because its session cache is full.
     pub(super) fn answered(&mut self, session_id: i32) {
         self.session_id = session_id;
         self.session_epoch = if session_id == 0 { 0 } else { self.session_epoch.checked_add(1).unwrap_or(1) };
     }
 
-    /// The source has answered a fetch with nothing but a pause. An incremental fetch counts all the same.
+    /// Updates the session after an empty, throttled fetch response. A throttled incremental fetch still
+    /// advances the session epoch.
     pub(super) fn throttled(&mut self, session_id: i32) {
         if self.is_incremental() { self.answered(session_id) } else { self.session_is_lost() }
     }
 
-    /// The source does not know the session any more.
+    /// Resets the session because the source no longer knows it. The next fetch is a full fetch.
     pub(super) fn session_is_lost(&mut self) {
         (self.session_id, self.session_epoch) = (0, 0);
     }

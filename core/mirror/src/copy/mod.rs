@@ -1,9 +1,12 @@
-//! Copies the partitions of one mirror that a broker leads. It fetches from the source as a consumer would, uncommitted.
+//! Copies the partitions of one mirror that the local broker leads. The copier fetches from the source like a
+//! `read_uncommitted` consumer.
 //!
-//! The shell calls [`Copier::poll`] after every other call and at [`Copier::next_timeout`]. It sends the requests that come of it,
-//! and hands each answer in. There is no position to store: the end of our log is the position.
+//! The shell calls [`MirrorCopier::poll`] after every other call and at [`MirrorCopier::next_timeout`], sends
+//! the returned requests, and passes each response back. The copier stores no position: it fetches from the end
+//! of the local log.
 //!
-//! Only partitions with news are looked at, so an idle mirror costs the same with any number of them.
+//! A poll visits only the partitions whose state has changed, so the cost of an idle mirror does not depend on
+//! its partition count.
 
 mod compare;
 mod invariants;
@@ -34,84 +37,95 @@ use partition::{Need, Part, explain};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The largest batch that is copied. Kafka takes no larger request by default, and it fits a frame to a follower.
+/// The size of the largest batch that a mirror copies. Kafka accepts no larger request by default, and such a
+/// batch fits into one frame to a follower.
 pub const BATCH_BYTES_MAX: usize = 100 << 20;
 
 const FETCH_BYTES_MAX: u64 = 16 << 20;
 const FETCH_WAIT_MAX: Duration = Duration::from_millis(500);
-/// A request that takes longer is reported, long before it times out.
+/// If a request to the source is in flight for longer than this, its partitions are reported as waiting, long
+/// before the request times out.
 const SILENCE_MS_MAX: i64 = 2000;
-/// The source may ask for a pause of so long at most.
+/// The longest throttle time from the source that the copier honours.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
 
-/// Kafka's times for the two ends of a log.
+/// The special ListOffsets timestamps that query the end and the start of a log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// The logs of this broker.
+/// The copier's interface to the local broker's logs.
 pub trait Logs {
-    /// Where a leader of a mirror partition stands.
+    /// Returns the offsets and epochs of a mirror partition's local log, or `None` if the local replica is not
+    /// its copying leader.
     fn position(&self, id: TopicPartition) -> Option<CopyPosition>;
 
-    /// Hands a change to the replica.
+    /// Passes a change (an append, a truncation or a new log start) to the partition's local replica.
     fn copy(&self, id: TopicPartition, copied: Copied);
 
-    /// The first batch that has this offset or a later one.
+    /// Returns the header of the first local batch that contains `offset` or a later offset.
     fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader>;
 
-    /// The same for an offset that only the object store has. `None` until the store has answered.
+    /// Returns the header of the first batch at or after an offset that only the object store has. Returns
+    /// `None` until the store has returned the batch.
     fn cold_batch_from(&self, _: TopicPartition, _: Offset) -> Option<BatchHeader> {
         None
     }
 
-    /// The oldest open transactions: each producer, and its first offset.
+    /// Returns the producer id and first offset of the partition's oldest open transactions.
     fn open_transactions(&self, id: TopicPartition) -> Vec<(ProducerId, Offset)>;
 
-    /// Whether the log's disk has room.
+    /// Whether the disk that holds the partition's log has free space.
     fn has_room(&self, id: TopicPartition) -> bool;
 
-    /// How long to rest after appending so many bytes, because the disk cannot keep up.
+    /// Returns how long to delay the next fetch after appending `bytes` bytes, so that the disk can keep up.
     fn pause_for(&self, bytes: usize) -> Duration;
 }
 
-/// A request for the source.
+/// A request that the shell must send to the source cluster for the copier.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// Metadata of these topics, from any broker. Answer with [`Copier::take_metadata`].
+    /// A Metadata request for these topics, to any source broker. Pass the response to
+    /// [`MirrorCopier::handle_metadata`].
     Metadata(Vec<String>),
-    /// Two requests to one broker, for starts and for ends. Answer with [`Copier::take_ends`].
+    /// Two ListOffsets requests to one source broker, for the start and the end offsets. Pass the responses to
+    /// [`MirrorCopier::handle_list_offsets`].
     Ends(BrokerId, Box<[ListOffsetsRequest; 2]>),
-    /// A fetch. Unless all its topics have ids, it needs a version before 13. Answer with [`Copier::take_fetch`].
+    /// A Fetch request to one source broker. The flag indicates whether all topics have ids; if not, the
+    /// request needs a version before 13. Pass the response to [`MirrorCopier::handle_fetch`].
     Fetch(BrokerId, Box<FetchRequest>, bool),
 }
 
-/// See the [module](self).
+/// The state machine that copies the partitions of one mirror that the local broker leads. The [module](self)
+/// describes how the shell drives it.
 #[derive(Debug)]
 pub struct Copier {
     cluster_id: String,
     bytes_per_second_max: Option<u64>,
     parts: SortedMap<TopicPartition, Part>,
-    /// Our topics by their names, and by their ids at the source.
+    /// The target's topic ids by topic name. `by_source_id` holds the same ids by the source's topic id.
     by_name: SortedMap<Arc<str>, TopicId>,
     by_source_id: SortedMap<TopicId, TopicId>,
     links: SortedMap<BrokerId, Link>,
-    /// Partitions whose need may have changed.
+    /// The partitions whose next action may have changed, and which the next poll must therefore visit.
     touched: SortedSet<TopicPartition>,
-    /// When to look at partitions again. Each has one entry at most.
+    /// The times at which to poll partitions again. Each partition has at most one entry, which
+    /// `timer_by_partition` indexes.
     timers: SortedSet<(Instant, TopicPartition)>,
     due: SortedMap<TopicPartition, Instant>,
-    /// Partitions that wait for the next request for metadata, and for the one that is under way.
+    /// The partitions that wait for the next Metadata request. `metadata_in_flight` holds the partitions of the
+    /// request in flight.
     unlocated: SortedSet<TopicPartition>,
     locating: Option<SortedSet<TopicPartition>>,
-    /// No fetch is sent before this time, for the rate or for the disk.
+    /// The earliest time for the next fetch, which enforces the mirror's rate limit and lets the disk keep up.
     not_before: Option<Instant>,
-    /// Why partitions have stopped, as far as the shell has been told.
+    /// The stop reason of each stopped partition that is already queued for or reported to the shell, so that
+    /// each stop is logged once.
     told: SortedMap<TopicPartition, Stop>,
     untold: Vec<(Arc<str>, PartitionIndex, Stop)>,
 }
 
 impl Copier {
-    /// A copier without partitions.
+    /// Creates a copier for `mirror` with no partitions assigned.
     pub fn new(mirror: &Mirror) -> Self {
         Self {
             cluster_id: mirror.cluster_id.clone(),
@@ -131,7 +145,7 @@ impl Copier {
         }
     }
 
-    /// Takes the partitions to copy, from [`wanted()`].
+    /// Replaces the set of partitions to copy with the result of [`desired_copies`].
     pub fn assign(&mut self, mirror: &Mirror, wanted: Vec<Wanted>) {
         self.bytes_per_second_max = mirror.bytes_per_second_max;
         let mut before = std::mem::take(&mut self.parts);
@@ -159,14 +173,15 @@ impl Copier {
             }
             self.told.remove(id);
         }
-        // A session forgets a partition by its topic's name or id, which are no longer known.
+        // Removing a partition from a fetch session requires its topic's name or id, which is no longer known,
+        // so the sessions are recreated.
         if !before.is_empty() || ids_before.keys().any(|id| !self.by_source_id.contains_key(id)) {
             self.links.values_mut().for_each(Link::ask_anew);
         }
         self.assert_invariants();
     }
 
-    /// The requests that are due.
+    /// Advances the partitions that are ready, and returns the requests to send to the source.
     pub fn poll(&mut self, now: Now, logs: &dyn Logs) -> Vec<Request> {
         while let Some(&(at, id)) = self.timers.first().filter(|(at, _)| *at <= now.mono) {
             self.timers.remove(&(at, id));
@@ -179,25 +194,27 @@ impl Copier {
         for broker in Vec::from_iter(self.links.keys().copied()) {
             requests.extend(self.next_request(now, broker));
         }
-        // That takes time for each partition, so only tests and simulations do it at every step.
+        // The check takes time for each partition, so only tests and simulations run it at every step.
         if cfg!(debug_assertions) {
             self.assert_invariants();
         }
         requests
     }
 
-    /// When [`Copier::poll`] has something to do, if no answer comes before.
+    /// Returns the time at which the shell must call [`MirrorCopier::poll`] if no response arrives earlier.
     pub fn next_timeout(&self) -> Option<Instant> {
         let pauses = self.links.values().filter_map(|link| link.not_before).chain(self.not_before);
         pauses.chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
-    /// The partitions that have stopped since the last call, for the log.
+    /// Returns the topic, index and stop reason of each partition that has stopped since the last call, for the
+    /// shell to log.
     pub fn take_stops(&mut self) -> Vec<(Arc<str>, PartitionIndex, Stop)> {
         std::mem::take(&mut self.untold)
     }
 
-    /// How the partitions are. Those whose replica does not lead yet are left out.
+    /// Returns a report for each assigned partition, except for partitions whose local replica is not the
+    /// leader yet.
     pub fn report(&mut self, now: Now, logs: &dyn Logs) -> Vec<PartitionReport> {
         let mut reports = Vec::with_capacity(self.parts.len());
         for (id, part) in &mut self.parts {
@@ -295,7 +312,7 @@ impl Copier {
     }
 
     fn fetch_request(&self, now: Now, delta: Delta) -> FetchRequest {
-        // A partition that waits for its followers must not wait for an idle fetch, too.
+        // A partition that waits for its followers must not also wait for an idle fetch to time out.
         let is_soon_ready =
             |(_, id): &&(Instant, TopicPartition)| self.parts.get(id).is_some_and(Part::is_copying);
         let next_look =
@@ -349,7 +366,7 @@ impl Copier {
         }
     }
 
-    /// Takes the answer to [`Request::Metadata`], or why there is none.
+    /// Handles the response to [`SourceRequest::Metadata`], or the error that prevented a response.
     pub fn take_metadata(&mut self, now: Now, answer: Result<MetadataResponse, SourceError>) {
         let Some(mut asked) = self.locating.take() else { return };
         let answer = match answer {
@@ -385,7 +402,7 @@ impl Copier {
         );
     }
 
-    /// Takes the answers to [`Request::Ends`], or why there are none.
+    /// Handles the responses to [`SourceRequest::ListOffsets`], or the error that prevented them.
     pub fn take_ends(
         &mut self,
         now: Now,
@@ -444,7 +461,8 @@ impl Copier {
         offsets
     }
 
-    /// The broker may have lost records meanwhile, so all its partitions compare again.
+    /// Drops the link to a source broker after a failed request. The broker may have lost records in the
+    /// meantime, so all its partitions compare their logs again.
     fn link_failed(&mut self, now: Now, broker: BrokerId, asked: Asked, why: &SourceError) {
         let Some(link) = self.links.remove(&broker) else { return };
         let mut failed = link.partitions();
@@ -459,7 +477,7 @@ impl Copier {
         self.fail(now, failed, why);
     }
 
-    /// Takes the answer to [`Request::Fetch`], or why there is none.
+    /// Handles the response to [`SourceRequest::Fetch`], or the error that prevented a response.
     pub fn take_fetch(
         &mut self,
         now: Now,
@@ -483,7 +501,7 @@ impl Copier {
         let throttle = Duration::from_millis(answer.throttle_time_ms.max(0).unsigned_abs().into());
         if !throttle.is_zero() {
             link.not_before = Some(now.mono + throttle.min(THROTTLE_MAX));
-            // Kafka throttles a fetch by an empty answer, which says nothing of any partition.
+            // Kafka throttles a fetch with an empty response, which carries no information about any partition.
             if answer.responses.is_empty() {
                 return link.throttled(answer.session_id);
             }
@@ -515,7 +533,7 @@ impl Copier {
     }
 }
 
-/// Checks that the source is the cluster that the mirror was created for.
+/// Checks that the cluster id `found` at the source's address is the id that the mirror was created for.
 pub fn check_cluster(expected: &str, found: &str) -> Result<(), SourceError> {
     if found == expected {
         return Ok(());
@@ -525,6 +543,8 @@ pub fn check_cluster(expected: &str, found: &str) -> Result<(), SourceError> {
     )))
 }
 
+/// Credits a partition with the link's last completed fetch, whose response omitted the partition if it had no
+/// new records.
 fn note_silence(link: &Link, id: TopicPartition, part: &mut Part) {
     if let Some((offset, at)) = link.last_heard(id) {
         part.heard_nothing(at, offset);

@@ -1,4 +1,4 @@
-//! The copy of one partition.
+//! The state machine that copies one partition. `CopyStage` lists its states:
 //!
 //! ```text
 //!  Locate ──Metadata──▶ Measure ──ListOffsets──▶ Compare ──Fetch──▶ Copy ──Fetch──▶ Copy ...
@@ -23,45 +23,57 @@ use std::time::Duration;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 const REFUSED_BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// How soon a partition looks again whether its own replica is ready. The time doubles while it is not.
+/// The initial interval at which a partition polls whether its local replica is ready. The interval doubles up
+/// to `POLL_INTERVAL_MAX` while the replica is not ready.
 const LOOK_MIN: Duration = Duration::from_millis(2);
 const LOOK_MAX: Duration = Duration::from_millis(250);
 
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
-/// A leader does not run further ahead of its followers, or they would leave the ISR.
+/// The leader stops fetching from the source while more than this many copied bytes are above the high
+/// watermark. Otherwise its followers would drop out of the ISR.
 const UNCONFIRMED_BYTES_MAX: usize = 8 << 20;
 
+/// The state of a `PartitionCopier`. The module comment shows the transitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
+    /// The partition needs a Metadata response to find its leader at the source.
     Locate,
+    /// The partition needs its start and end offsets at the source.
     Measure,
+    /// The partition fetches one batch from the source to compare it with the copied log.
     Compare(Probe),
+    /// The partition fetches batches from the source and appends them to the local log.
     Copy,
+    /// Copying has stopped. The partition still polls the source's metadata, and compares the logs again if the
+    /// source's leader epoch changes or the topic reappears.
     Stopped(Stop),
 }
 
-/// What a partition needs from the source.
+/// The next action that the copier must take for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Need {
     Nothing,
-    /// Nothing before this time.
+    /// Send no request for the partition, and poll it again at this time.
     Wait(Instant),
     Metadata,
     Ends(BrokerId),
-    /// A fetch. Also another look at this time, if the log's start has yet to follow.
+    /// Fetch the partition from this source broker. If a time is given, also poll the partition again then,
+    /// because the local log start has yet to advance to the source's.
     Fetch(BrokerId, FetchPartition, Option<Instant>),
 }
 
+/// The state of copying one partition from the source into the local leader's log.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) wanted: Wanted,
-    /// The broker of the source whose link has this partition.
+    /// The source broker whose link currently requests this partition, if any.
     pub(super) link: Option<BrokerId>,
     step: Step,
-    /// The source's leader, in the newest epoch that was seen.
+    /// The partition's leader at the source in `source_epoch`, the newest leader epoch seen so far.
     leader: Option<BrokerId>,
     pub(super) source_epoch: LeaderEpoch,
-    /// The epoch that our last batch has at the source, if this leader has seen it there.
+    /// The source's leader epoch of the last copied batch, or `NONE` if this leader has not fetched that batch.
+    /// Sent as the last fetched epoch, so that the source can detect divergence.
     last_epoch: LeaderEpoch,
     source: Option<SourceLog>,
     trouble: Option<Failure>,
@@ -69,14 +81,16 @@ pub(super) struct Part {
     retry_at: Instant,
     looks: u32,
     has_cut: bool,
-    /// With `--keep-longer`, the copy leaves a gap up to here.
+    /// With `--keep-longer`, the offset at which copying continues after the source deleted records that were
+    /// not copied yet. The local log has a gap before this offset.
     skips_to: Offset,
-    /// The end of each append that the followers lack, and its bytes.
+    /// The end offset and size in bytes of each append that is still above the high watermark.
     unconfirmed: VecDeque<(Offset, usize)>,
-    /// An end of the source that the copy has not reached, and when the source had it.
+    /// A source end offset that the copy has not reached yet, and the time at which the source had that end
+    /// offset.
     goal: Option<(Offset, Timestamp)>,
     current_at: Option<Timestamp>,
-    /// When this leader began to fill an empty log.
+    /// When this leader appended the first batch to an empty log.
     begun_at: Option<Timestamp>,
     missed: i64,
     last_missed: Option<(Offset, Offset)>,
@@ -87,7 +101,7 @@ fn doubled(least: Duration, times: u32, most: Duration) -> Duration {
     least.saturating_mul(1 << times.min(16)).min(most)
 }
 
-/// What an error of the source means for the operator.
+/// Converts an error code from the source into an error with a message for the operator.
 pub(super) fn explain(code: ErrorCode) -> SourceError {
     match code {
         ErrorCode::TopicAuthorizationFailed => {
@@ -128,7 +142,8 @@ impl Part {
         }
     }
 
-    /// Takes newer metadata of this cluster.
+    /// Applies the desired state from newer target metadata. A new leader epoch or source topic id resets the
+    /// partition's state.
     pub(super) fn want(&mut self, wanted: Wanted) {
         if wanted.leader_epoch != self.wanted.leader_epoch || wanted.source_id != self.wanted.source_id {
             *self = Self { link: self.link, ..Self::new(wanted) };
@@ -150,11 +165,12 @@ impl Part {
         self.step == Step::Copy
     }
 
-    /// A request has failed. The partition begins again, after a pause.
+    /// Handles a failed request: after a backoff, the partition restarts by locating the source's leader. A
+    /// stopped partition stays stopped.
     pub(super) fn fail(&mut self, now: Now, why: &SourceError) {
         self.back_off(now);
         if !why.is_transient() {
-            // The source logs each refusal, and nothing changes before an operator acts.
+            // The source logs each rejection, and nothing will change until an operator acts.
             self.retry_at = self.retry_at.max(now.mono + REFUSED_BACKOFF_MIN);
         }
         if self.stop().is_none() {
@@ -182,13 +198,14 @@ impl Part {
         logs.position(self.wanted.id).filter(|position| position.leader_epoch == self.wanted.leader_epoch)
     }
 
-    /// Changes the log. Returns where it stands afterwards.
+    /// Applies `change` to the local log, which the caller last saw at `position`. Returns the log's new
+    /// position, or `None` if the local replica no longer leads in this epoch.
     fn change(&self, logs: &dyn Logs, at: CopyPosition, change: CopyChange) -> Option<CopyPosition> {
         logs.copy(self.wanted.id, Copied { leader_epoch: at.leader_epoch, end: at.end, change });
         self.position(logs)
     }
 
-    /// Does what needs only our own log, and says what is needed from the source.
+    /// Performs the work that needs only the local log, and returns the partition's next action.
     pub(super) fn need(&mut self, now: Now, logs: &dyn Logs) -> Need {
         let Some(position) =
             self.position(logs).and_then(|position| self.cut_as_ordered(now, logs, position))
@@ -211,13 +228,15 @@ impl Part {
         }
     }
 
-    /// `None` while the cut has to wait.
+    /// Applies the truncation that `resume --truncate` requested, if one is pending, and returns the resulting
+    /// log position. Returns `None` while the truncation cannot complete.
     fn cut_as_ordered(&mut self, now: Now, logs: &dyn Logs, position: CopyPosition) -> Option<CopyPosition> {
         let Some(cut) = self.wanted.cut.filter(|_| !self.has_cut) else { return Some(position) };
         let mut position = position;
         if position.last_epoch < cut.leader_epoch && position.end > cut.to {
             if cut.to < position.tiered_end {
-                // The topic was tiered right after the order. The copy must not go on behind records that were to be dropped.
+                // The topic was tiered right after the truncation was requested. Copying must not continue
+                // after records that should have been dropped.
                 self.halt(now, Stop::Diverged(cut.to));
                 return None;
             }
@@ -260,7 +279,8 @@ impl Part {
         Need::Fetch(leader, self.fetch(offset, self.last_epoch, PARTITION_BYTES_MAX), look_at)
     }
 
-    /// Moves our log's start to the source's. `None` if nothing can be fetched yet.
+    /// Advances the local log start to the source's `start`, or with `--keep-longer` leaves a gap. Counts any
+    /// offsets that were missed. Returns `None` if the partition cannot fetch yet.
     fn follow_start(
         &mut self,
         now: Now,
@@ -285,7 +305,7 @@ impl Part {
             self.halt(now, Stop::Overtaken(position.end));
             return None;
         }
-        // What the source had deleted before the copy began is not missed.
+        // Offsets that the source deleted before copying started do not count as missed.
         if next > Offset::ZERO {
             self.missed = self.missed.saturating_add(start.0 - next.0);
             self.last_missed = Some((next, start));
@@ -294,14 +314,15 @@ impl Part {
         Some(position)
     }
 
-    /// A copy that keeps its old records ends before the gap until a batch follows. If the source has none, an empty batch
-    /// brings the copy to the source's end. Otherwise it would never catch up, and could not be promoted.
+    /// With `--keep-longer`, the local log ends before a gap until a batch follows the gap. If the source has
+    /// no such batch, this appends an empty batch that moves the log end to the source's end. Otherwise the
+    /// copy would never catch up and could not be promoted.
     fn end_behind_gap(&self, logs: &dyn Logs, position: CopyPosition) -> Option<CopyPosition> {
         let is_source_empty = self.source.is_some_and(|source| source.end == self.skips_to);
         if position.end >= self.skips_to || !is_source_empty {
             return Some(position);
         }
-        // It is what a cleaner leaves of a batch with one record.
+        // The batch looks like a single-record batch whose record was removed by compaction.
         let mut whole = Builder::new(Codec::None);
         whole.push(Timestamp::NONE, None, None, &[]);
         let empty = Builder::retaining(whole.build().header()).build();
@@ -309,7 +330,8 @@ impl Part {
         self.change(logs, position, CopyChange::Append(vec![last]))
     }
 
-    /// Takes what the source's metadata say of the topic.
+    /// Handles the source's metadata for the topic. `leader_and_epoch` is `None` if the metadata do not list
+    /// this partition.
     pub(super) fn locate(
         &mut self,
         now: Now,
@@ -331,7 +353,7 @@ impl Part {
         }
         let Some((leader, epoch)) = at else { return self.halt(now, Stop::Deleted) };
         let is_back = matches!(self.stop(), Some(Stop::Deleted | Stop::Recreated));
-        // Without ids, a topic that was created again shows by its epochs and batches alone.
+        // Without topic ids, only the epochs and batches reveal that a topic was recreated.
         let may_start_anew = is_back && self.wanted.source_id == TopicId::ZERO;
         if !guard!(CopySourceEpoch, epoch >= self.source_epoch) && !may_start_anew {
             return self.fail(now, &unavailable("the source names an earlier leader than it did before"));
@@ -339,14 +361,15 @@ impl Part {
         if leader.0 < 0 {
             return self.fail(now, &explain(ErrorCode::LeaderNotAvailable));
         }
-        // The old leader may have been cut off from its cluster, or have had a damaged disk.
+        // A stopped partition tries again only under a new source leader: the old leader may have been
+        // partitioned from its cluster, or had a damaged disk.
         if self.stop().is_some() && !is_back && epoch == self.source_epoch {
             return self.back_off(now);
         }
         (self.leader, self.source_epoch, self.step) = (Some(leader), epoch, Step::Measure);
     }
 
-    /// Takes the source's start and end, and begins to compare.
+    /// Handles the source's start and end offsets, and starts to compare the logs.
     pub(super) fn measured(&mut self, now: Now, logs: &dyn Logs, source: SourceLog) {
         let position = self.position(logs).filter(|position| position.is_settled);
         let Some(position) = position.filter(|_| self.step == Step::Measure) else { return };
@@ -382,7 +405,8 @@ impl Part {
         }
     }
 
-    /// Takes the answer to a fetch from `offset`, which was sent at `asked_at`. Returns how many bytes it has appended.
+    /// Handles the response to a fetch from `offset` that was sent at `sent_at`. Returns the number of bytes
+    /// appended to the local log.
     pub(super) fn fetched(
         &mut self,
         now: Now,
@@ -396,7 +420,8 @@ impl Part {
             return 0;
         }
         let id = self.wanted.id;
-        // A difference among the tiered records is taken to begin with them. Those cannot be cut anyway.
+        // A divergence among the tiered records is attributed to their first offset. Tiered records cannot be
+        // truncated anyway.
         let batch_from = |offset: Offset| logs.batch_from(id, offset.max(position.local_start));
         if data.diverging_epoch.end_offset >= 0 {
             let differs = Offset(data.diverging_epoch.end_offset).min(position.end.plus(-1));
@@ -446,7 +471,8 @@ impl Part {
                 self.halt(now, Stop::Outdated(end));
                 return 0;
             }
-            // The source's log can start inside of a batch. If the copy has other batches there, no comparison has seen them.
+            // The source's log can start inside a batch. If the local log has different batches at those
+            // offsets, no comparison has covered them.
             let first = batches[0].header.base_offset;
             if first < position.end && position.start < position.end {
                 self.halt(now, Stop::Diverged(first));
@@ -460,7 +486,7 @@ impl Part {
                 }
                 _ => return 0,
             }
-            assert!(next > end, "an append moves the end of the copy on");
+            assert!(next > end, "an append advances the log end");
             self.unconfirmed.push_back((next, bytes));
             (end, self.last_epoch, self.looks) = (next, last_epoch, 0);
             self.bytes += bytes as u64;
@@ -472,12 +498,14 @@ impl Part {
         bytes
     }
 
-    /// Whether the source's cleaner has been at these batches, and has had the time to remove tombstones and markers.
+    /// Whether the source may have removed tombstones or transaction markers that were never copied: `batches`
+    /// show gaps from compaction, and the copy has lagged for longer than the source retains tombstones.
     fn may_miss_tombstones(&self, now: Now, from: Offset, batches: &[StampedBatch]) -> bool {
         let (Some(limit_ms), Some(noted)) = (self.wanted.tombstone_ms, self.wanted.current_at) else {
             return false;
         };
-        // A leader that has been level with the source needs no allowance for the controller's rounds.
+        // A leader that has caught up with the source knows the exact time, so it needs no allowance for the
+        // controller's sync interval.
         let limit_ms = if self.current_at.is_some() { self.wanted.delete_retention_ms } else { limit_ms };
         let since = [self.current_at, self.begun_at].into_iter().flatten().fold(noted, Timestamp::max);
         let mut next = from;
@@ -488,7 +516,8 @@ impl Part {
         now.wall.ms_since(since) > limit_ms && batches.iter().any(has_gap)
     }
 
-    /// Under steady load the copy is never level with the source. It is as current as the last end that it has reached.
+    /// Updates the time at which the copy was last caught up. Under steady load the copy never reaches the
+    /// source's current end, so it counts as caught up as of the last source end offset that it has reached.
     fn note_progress(&mut self, end: Offset) {
         let Some(source) = self.source else { return };
         if let Some((_, at)) = self.goal.take_if(|(goal, _)| end >= *goal) {
@@ -501,7 +530,8 @@ impl Part {
         }
     }
 
-    /// A session says nothing of a partition without news. So its link's last answer, asked for at `at`, counts for it, too.
+    /// Records that a fetch from offset `end`, sent at `sent_at`, returned nothing for this partition. A fetch
+    /// session omits unchanged partitions, so the copy was still caught up at that time.
     pub(super) fn heard_nothing(&mut self, at: Timestamp, end: Offset) {
         if self.step == Step::Copy
             && let Some(source) = self.source.as_mut().filter(|source| source.end <= end && source.at < at)

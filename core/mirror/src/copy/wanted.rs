@@ -1,4 +1,4 @@
-//! Which partitions a broker has to copy, by the metadata.
+//! Derives from the metadata which mirror partitions the local broker must copy.
 
 use highwater_core::config::TopicConfig;
 use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
@@ -7,7 +7,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// What the metadata say of a mirror partition that this broker leads.
+/// The desired state of one mirror partition that the local broker leads, according to the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub(super) id: TopicPartition,
@@ -24,12 +24,15 @@ pub struct Wanted {
     pub(super) current_at: Option<Timestamp>,
 }
 
-/// For how long the copy of a compacted topic may be behind. The controller needs some rounds to note that it is not.
+/// Returns how many milliseconds the copy of a compacted topic may lag before it can miss tombstones, or `None`
+/// if the topic is not compacted. The limit is at least ten sync intervals, because the controller needs
+/// several rounds to persist that the copy has caught up.
 pub(crate) fn tombstone_ms(mirror: &Mirror, config: &TopicConfig) -> Option<i64> {
     config.cleanup_policy.compact.then(|| config.delete_retention_ms.max(10 * i64::from(mirror.interval_ms)))
 }
 
-/// The partitions of a mirror that a broker has to copy.
+/// Returns the desired state of each partition of the mirror `name` that the local broker leads, except for
+/// promoted and failed-over topics.
 pub fn wanted(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Wanted> {
     let Some(mirror) = image.mirrors().get(name) else { return Vec::new() };
     let mut wanted = Vec::new();

@@ -1,8 +1,10 @@
-//! The ACLs that this cluster takes from a source.
+//! Plans which of the source's ACLs the target copies.
 //!
-//! People move writers by shutting them out at the source. Such a denial must not shut them out here, but one that was part of the
-//! source's policy all along has to come along. So a denial of writes is copied only before the topics that it covers, and any
-//! other is named instead. Likewise a grant of writes stays when the source removes it. Nothing is lost by that while only the mirror writes to those topics.
+//! Operators migrate producers by denying their writes at the source. Such an ACL must not block the producers
+//! in the target, but a deny ACL that was always part of the source's policy must be copied. An ACL that denies
+//! writes is therefore copied only before the topics that it covers; any other is reported as a finding
+//! instead. Likewise, an ACL that allows writes stays in the target when the source removes it. This is
+//! harmless while only the mirror writes to those topics.
 
 use super::consumers::Consumers;
 use super::follow::Draft;
@@ -14,7 +16,8 @@ use highwater_core::security::{
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// What is left of a denial of everything on a topic, if writers are to get in.
+/// The operations that remain denied when an ACL that denies all operations on a topic is copied without
+/// blocking producers.
 const ALL_BUT_WRITING: [Operation; 6] = [
     Operation::Read,
     Operation::Create,
@@ -24,16 +27,16 @@ const ALL_BUT_WRITING: [Operation; 6] = [
     Operation::AlterConfigs,
 ];
 
-/// What a topic of this cluster has to do with the source.
+/// How a topic in the target relates to the mirror's source cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Copied,
     Promoted,
-    /// No mirror of this source has it.
+    /// The topic does not belong to any mirror of this source cluster.
     Unrelated,
 }
 
-/// This cluster's topics, by name.
+/// The origin of each non-internal topic in the target, by topic name.
 struct Topics(SortedMap<String, Kind>);
 
 impl Topics {
@@ -52,7 +55,7 @@ impl Topics {
         Self(topics.map(|topic| (topic.name.to_string(), kind(topic.id))).collect())
     }
 
-    /// The topics of one kind that an ACL is about.
+    /// Returns the names of the topics with the given origin that `acl` applies to.
     fn covered(&self, acl: &Acl, kind: Kind) -> Vec<&str> {
         if acl.resource_type != ResourceType::Topic {
             return Vec::new();
@@ -81,13 +84,14 @@ fn is_for_everybody(acl: &Acl) -> bool {
     acl.principal.strip_prefix("User:") == Some(WILDCARD) && acl.host == WILDCARD
 }
 
-/// Whether it shuts out all writers, as `promote --fence` does.
+/// Whether the ACL denies writes to all users and hosts, like the ACL that `promote --fence` creates.
 fn is_fence(acl: &Acl) -> bool {
     denies_writes(acl) && is_for_everybody(acl)
 }
 
 impl Draft<'_> {
-    /// A rule that was made here stays ours, and one that was deleted here does not come back.
+    /// Plans the ACL changes that make the target follow the source. An ACL that was created in the target
+    /// stays, and a copied ACL that was deleted in the target is not recreated.
     pub(super) fn follow_acls(&mut self, at_source: &SortedSet<Acl>, excluded: &SortedSet<Acl>) {
         let image = self.image().clone();
         let topics = Topics::of(&image, &self.mirror.cluster_id);
@@ -97,7 +101,7 @@ impl Draft<'_> {
             wanted.extend(self.kept_grants(at_source, excluded, &topics, &consumers));
         }
         let is_here = |acl: &Acl| image.security().acls.contains(acl);
-        // An exclusion must not widen anybody's rights in silence.
+        // Excluding a deny ACL must not silently widen any user's permissions.
         for acl in excluded.iter().filter(|acl| acl.permission == Permission::Deny && is_here(acl)) {
             if self.has_brought(acl) {
                 let sentence = format!(
@@ -109,7 +113,7 @@ impl Draft<'_> {
         }
         let (deleted, mut new): (Vec<_>, Vec<_>) =
             wanted.iter().filter(|acl| !is_here(acl)).partition(|acl| self.has_brought(acl));
-        // A denial comes before what it narrows.
+        // Deny ACLs are created before the allow ACLs that they restrict.
         new.sort_by_key(|acl| acl.permission as i8);
         let brought = self
             .copied
@@ -137,7 +141,8 @@ impl Draft<'_> {
         self.note_own_acls(at_source, &topics);
     }
 
-    /// Names the ACLs on copied topics that only this cluster has. A deleted mirror may have left them, or an earlier `--fence`.
+    /// Adds a finding for each ACL that applies to copied topics but exists only in the target. Such an ACL may
+    /// remain from a deleted mirror or an earlier `--fence`.
     fn note_own_acls(&mut self, at_source: &SortedSet<Acl>, topics: &Topics) {
         let image = self.image().clone();
         for acl in image.security().acls.iter().filter(|acl| !at_source.contains(*acl)) {
@@ -157,7 +162,8 @@ impl Draft<'_> {
         }
     }
 
-    /// The grants that the source has taken from a writer of a copied topic, or from a consumer that has moved. Each gets a finding.
+    /// Returns the allow ACLs that stay in the target although the source removed them, because a producer of a
+    /// copied topic or a migrated consumer needs them. Adds a finding for each.
     fn kept_grants(
         &mut self,
         at_source: &SortedSet<Acl>,
@@ -219,7 +225,7 @@ impl Draft<'_> {
                 break;
             }
             let rule = CopiedRule::Acl(acl.clone());
-            // It is noted as brought all the same, so that it stays away when the other mirror is deleted.
+            // The ACL is still recorded as copied, so that it stays deleted after the other mirror is deleted.
             let was_removed_here = is_there && self.copied_by_siblings.contains(&rule);
             if !was_removed_here {
                 self.records.push(Record::Security(SecurityRecord::Acl(acl, is_there)));
@@ -228,7 +234,8 @@ impl Draft<'_> {
         }
     }
 
-    /// The source's ACLs without those that would shut applications out here. Each of those gets a finding.
+    /// Returns the source's ACLs without the deny ACLs that would block applications in the target. Adds a
+    /// finding for each omitted ACL.
     fn wanted_acls(
         &mut self,
         at_source: &SortedSet<Acl>,
@@ -237,7 +244,7 @@ impl Draft<'_> {
     ) -> SortedSet<Acl> {
         let image = self.image().clone();
         let is_known = |acl: &Acl| image.security().acls.contains(acl) || self.has_brought(acl);
-        // Where the grants come only now, the denials are as old as they are.
+        // If this is the first copy of the allow ACLs, the deny ACLs are assumed to be as old as they are.
         let is_first_copy = !self.copied.iter().any(|rule| matches!(rule, CopiedRule::Acl(_)))
             && at_source.iter().any(|acl| acl.permission == Permission::Allow && !is_known(acl));
         let (mut wanted, mut findings) = (SortedSet::new(), Vec::new());
@@ -255,7 +262,8 @@ impl Draft<'_> {
         wanted
     }
 
-    /// What is copied of a denial that this cluster does not have yet, and what is to be said of the rest.
+    /// Decides how much of a deny ACL to copy to the target. Returns the ACLs to create, and a finding if the
+    /// ACL is not copied in full.
     fn weigh_denial(
         &self,
         acl: &Acl,
@@ -308,7 +316,8 @@ impl Draft<'_> {
         (parts, Some(finding))
     }
 
-    /// Says where the copied ACLs do less here than at the source, or more.
+    /// Adds findings for the cases in which the copied ACLs have a narrower or wider effect in the target than
+    /// at the source.
     fn note_reach(&mut self, wanted: &SortedSet<Acl>, topics: &Topics) {
         let Some(authorizer) = Authorizer::of(self.context.fixed) else {
             let sentence = "This cluster has no authorizer, so it does not enforce the copied ACLs, and everybody can read \
@@ -319,7 +328,8 @@ impl Draft<'_> {
         let acls = &image.security().acls;
         let mut brought =
             Vec::from_iter(wanted.iter().filter(|acl| self.has_brought(acl) && acls.contains(acl)));
-        // It was policy at the source, or came before its topics were mirrored. Only the operator can tell.
+        // The ACL was either policy at the source, or was copied before its topics were mirrored. Only the
+        // operator knows which.
         for denial in brought.iter().filter(|acl| denies_writes(acl)) {
             let covered = [Kind::Copied, Kind::Promoted].map(|kind| topics.covered(denial, kind)).concat();
             if !covered.is_empty() {

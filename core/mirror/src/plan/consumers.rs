@@ -1,6 +1,7 @@
-//! The permissions of consumers that have moved here.
+//! Protects the permissions of consumers that have migrated to the target.
 //!
-//! They move before the first promotion, while ACLs still follow the source. People then shut them out there, so that they cannot go back.
+//! Consumers migrate before the first promotion, while ACLs still follow the source. Operators then revoke
+//! their access at the source so that they cannot return, and the mirror must not copy that change.
 
 use super::follow::{Draft, RECORDS_MAX};
 use highwater_core::coordinator::group::HeldGroup;
@@ -10,7 +11,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 
 const EVERYBODY: &str = "User:*";
 
-/// Plans a note of which groups consume which topics here.
+/// Plans the metadata records that persist which groups consume which of the mirror's topics in the target.
 pub fn note_consumers(image: &MetadataImage, name: &str, held: &SortedMap<String, HeldGroup>) -> Vec<Record> {
     if image.mirrors().get(name).is_none() {
         return Vec::new();
@@ -30,7 +31,8 @@ pub fn note_consumers(image: &MetadataImage, name: &str, held: &SortedMap<String
     changed.take(RECORDS_MAX).map(record).collect()
 }
 
-/// The groups and topics that each principal may be consuming here. It counts as a member of each group that it may read.
+/// The (principal, resource type, resource name) triples of the groups and topics that migrated consumers may
+/// need to read in the target. A principal is assumed to be a member of every group that it may read.
 pub(super) struct Consumers(SortedSet<(String, ResourceType, String)>);
 
 fn lets_read(acl: &Acl) -> bool {
@@ -58,14 +60,14 @@ impl Consumers {
         Self(needs)
     }
 
-    /// Whether one of them reads by this grant, and by none of the `others`.
+    /// Whether a migrated consumer needs `grant` for read access that none of the `others` ACLs provides.
     pub(super) fn rely_on(&self, grant: &Acl, others: &SortedSet<Acl>) -> bool {
         let mut needs = self.0.iter().filter(|need| applies(grant, need));
         lets_read(grant)
             && needs.any(|need| !others.iter().any(|other| lets_read(other) && applies(other, need)))
     }
 
-    /// Whether this denial would stop one of them.
+    /// Whether the deny ACL would block a migrated consumer.
     pub(super) fn are_hit_by(&self, denial: &Acl) -> bool {
         matches!(denial.operation, Operation::Read | Operation::Describe | Operation::All)
             && self.0.iter().any(|need| applies(denial, need))

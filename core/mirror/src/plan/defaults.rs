@@ -1,4 +1,5 @@
-//! Notices that a node has restarted with other defaults, also while the source cannot tell what the copies should have.
+//! Protects mirror topics when a node restarts with different default settings. This works even while the
+//! source is unreachable and cannot supply the correct values.
 
 use super::members;
 use highwater_core::config::{ConfigMap, TOPIC};
@@ -6,7 +7,8 @@ use highwater_core::metadata::{
     ConfigResource, CopiedRule, MetadataImage, MirrorRecord, PlanContext, Record, SettingRule,
 };
 
-/// Plans a note of the defaults that delete records. Where one has changed, the copies get the old value as their own setting.
+/// Plans the records that persist the target's defaults for the settings that delete records. If such a default
+/// has changed, each mirror topic that must not follow the change gets the old value as an explicit setting.
 pub fn keep_defaults(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Record> {
     let mut records = Vec::new();
     let Some(mirror) = image.mirrors().get(name) else { return records };
@@ -19,7 +21,7 @@ pub fn keep_defaults(image: &MetadataImage, context: PlanContext<'_>, name: &str
     }));
     let layers = image.layers(context.node, context.fixed);
     for setting in SettingRule::DELETING {
-        let definition = TOPIC.definition(setting).expect("it is a setting of topics");
+        let definition = TOPIC.definition(setting).expect("the name is a known topic setting");
         let new = layers.topic(&ConfigMap::new(), definition).text.unwrap_or_default().into_owned();
         let old = noted.get(setting);
         if old == Some(&new) {

@@ -1,4 +1,4 @@
-//! `create` and `delete`.
+//! Plans the `mirror create` and `mirror delete` commands.
 
 use super::{
     NAME_BYTES_MAX, Planned, check_takes_options, listed, members, mirror_of, mirror_record, topic_record,
@@ -11,13 +11,13 @@ use highwater_core::metadata::{
 use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
 
-/// Each mirror has its own connections and tasks on every broker.
+/// The maximum number of mirrors in a cluster. Each mirror has its own connections and tasks on every broker.
 const MIRRORS_MAX: usize = 32;
 const DEFINITION_BYTES_MAX: usize = 1 << 20;
 const INTERVALS_MS: RangeInclusive<u32> = 100..=3_600_000;
 const RATE_MIN: u64 = 1024;
 
-/// Checks what `create` says, before the source is asked.
+/// Validates the name and definition of a `mirror create` request, before the controller contacts the source.
 pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> Result<(), Refusal> {
     let level = image.level(FORMAT_FEATURE);
     if level < FORMAT_MIRRORS {
@@ -44,7 +44,7 @@ pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> R
     Err(Refusal::invalid(why))
 }
 
-/// Plans a new mirror, or other options for the one of this name.
+/// Plans the creation of a mirror, or the update of the existing mirror with this name.
 pub fn create(image: &MetadataImage, name: &str, wanted: &Mirror) -> Planned {
     check_definition(image, name, wanted)?;
     let Some(known) = image.mirrors().get(name) else {
@@ -67,14 +67,15 @@ pub fn create(image: &MetadataImage, name: &str, wanted: &Mirror) -> Planned {
     }
     let mut records = vec![mirror_record(name, changed)];
     if known.keeps_longer != wanted.keeps_longer {
-        // Replicas take new settings when their topic changes.
+        // Replicas reload their settings only when their topic changes, so each topic gets a record.
         let next = |copy: &MirrorTopic| MirrorTopic { attempt: copy.attempt.wrapping_add(1), ..copy.clone() };
         records.extend(members(image, name).iter().map(|(topic, copy)| topic_record(topic.id, next(copy))));
     }
     Ok((records, vec![format!("The mirror {name} existed already, and has the new options now.")]))
 }
 
-/// Plans the options of a mirror, behind the records of [`create`].
+/// Plans the record that sets a mirror's options, which must follow the records of [`create`]. Returns `None`
+/// if the options are unchanged.
 pub fn set_options(
     image: &MetadataImage,
     context: PlanContext<'_>,
@@ -95,7 +96,7 @@ pub fn set_options(
     Ok(Some(record))
 }
 
-/// Plans the end of a mirror. One that does not exist is no error, so the command can be repeated.
+/// Plans the deletion of a mirror. Deleting an unknown mirror succeeds, so the command can be retried.
 pub fn delete(image: &MetadataImage, name: &str, deletes_topics: bool) -> Planned {
     if let Err(unknown) = mirror_of(image, name) {
         return Ok((Vec::new(), vec![unknown.message]));

@@ -1,6 +1,7 @@
-//! Compares this cluster with a source's catalog. Each difference becomes records that remove it, or a finding.
+//! Compares the target with the source's catalog. Each difference produces either metadata records that remove
+//! it or a finding.
 //!
-//! Each change passes the controller's own checks, as if an operator had asked for it.
+//! Each change passes the controller's usual validation, as if an operator had requested it.
 
 use super::{members, topic_record};
 use crate::catalog::{Catalog, SourceTopic};
@@ -18,10 +19,11 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{CreatableTopic, CreateTopicsRequest};
 use std::sync::Arc;
 
-/// One batch of metadata creates so many topics at most. The next batch follows at once.
+/// The maximum number of topics that one metadata batch creates. The next batch follows immediately.
 pub const NEW_TOPICS_MAX: usize = 200;
 
-/// A batch is closed once it has so many records, because the controller does nothing else while it plans.
+/// A metadata batch is closed once it has this many records, because the controller does nothing else while it
+/// plans.
 pub(super) const RECORDS_MAX: usize = 5000;
 
 const TIERING: &str = "remote.storage.enable";
@@ -30,12 +32,13 @@ const HOW_TO_COPY: &str = "--exclude-settings leaves a setting out.";
 const HOW_TO_TIER: &str = "`highwater topic alter` sets its local.retention.bytes or local.retention.ms, or keeps it on \
                            the disks with remote.storage.enable=false.";
 
-/// The topic in which Confluent's schema registry and Karapace keep their schemas.
+/// The topic in which Confluent's schema registry and Karapace store their schemas.
 const REGISTRY_TOPIC: &str = "_schemas";
 
-/// Plans what has changed at the source. Plan again until there are no records: then the findings are all that differs.
+/// Plans one batch of metadata records that applies the source's catalog to the target. Call it again until it
+/// returns no records; the findings then list all remaining differences.
 ///
-/// `ids` has [`NEW_TOPICS_MAX`] fresh random ids.
+/// `ids` must contain [`NEW_TOPICS_MAX`] fresh random topic ids.
 pub fn follow(
     image: &MetadataImage,
     context: PlanContext<'_>,
@@ -63,7 +66,8 @@ pub fn follow(
         records: Vec::new(),
         findings: Vec::new(),
     };
-    // The ACLs come before the topics that they protect, and their plan goes by the topics that were here before them.
+    // ACLs are created before the topics that they protect, and their plan depends on the topics that existed
+    // before this batch.
     if let Some(acls) = &catalog.acls {
         draft.follow_acls(acls, &catalog.excluded_acls);
     }
@@ -80,19 +84,22 @@ pub fn follow(
     (draft.records, merged(draft.findings))
 }
 
-/// A batch while it is planned.
+/// A batch of metadata records, and its findings, while `follow` plans it from the source's catalog.
 pub(super) struct Draft<'a> {
-    /// A copy that has the records so far, so that each step is checked against the steps before it.
+    /// A scratch controller with the records planned so far applied, so that each change is validated against
+    /// the earlier changes.
     pub(super) controller: Controller,
     pub(super) context: PlanContext<'a>,
     pub(super) name: &'a str,
     pub(super) mirror: &'a Mirror,
     pub(super) options: Arc<MirrorOptions>,
-    /// What the mirror had brought before this batch.
+    /// The rules (ACLs, quotas, group settings) that the mirror had copied before this batch.
     pub(super) copied: SortedSet<CopiedRule>,
-    /// What other mirrors of the same source have brought. If such a rule is not here, somebody has removed it.
+    /// The rules that other mirrors of the same source have copied. If such a rule is missing in the target, an
+    /// operator has removed it.
     pub(super) copied_by_siblings: SortedSet<CopiedRule>,
-    /// Once applications work here, taking the old cluster apart must not take their rights away.
+    /// Whether the mirror only adds ACLs, quotas and group settings, as it does from the first promotion on.
+    /// Decommissioning the source must not revoke the permissions of applications that run in the target.
     pub(super) only_adds: bool,
     pub(super) records: Vec<Record>,
     pub(super) findings: Vec<Finding>,
@@ -117,7 +124,8 @@ impl Draft<'_> {
         Record::Mirror(MirrorRecord::Rule(self.name.to_owned(), rule, is_copied))
     }
 
-    /// What a pause keeps from being copied, with the way out.
+    /// Formats the text of a finding for a `difference` that a pause prevents from being copied, including the
+    /// command that resumes.
     pub(super) fn while_paused(&self, what: &str) -> String {
         format!("{what}, and the copy is paused. `highwater mirror resume {}` goes on.", self.name)
     }
@@ -130,7 +138,7 @@ impl Draft<'_> {
         format!("`highwater mirror create {} --exclude-topics TOPIC`", self.name)
     }
 
-    /// Creates a topic with this cluster's usual number of replicas.
+    /// Plans the creation of the mirror topic for `source`, with the target's default replication factor.
     fn create(&mut self, source: &SourceTopic, ids: &mut &[TopicId], now: Timestamp) {
         if self.mirror.is_paused {
             return self.say(Verdict::Differs, &source.name, self.while_paused("only the source has it"));
@@ -200,7 +208,7 @@ impl Draft<'_> {
         self.follow_settings(source, topic, Some(&present), is_paused);
     }
 
-    /// A topic of the source has a name that is taken here.
+    /// Adds the finding for a source topic whose name belongs to a target topic that this mirror does not own.
     fn note_other_topic(&mut self, topic: &Topic, copy: Option<&MirrorTopic>) {
         let name = &*topic.name;
         let mirror = copy.and_then(|copy| Some((&copy.mirror, self.image().mirrors().get(&copy.mirror)?)));
@@ -251,7 +259,7 @@ impl Draft<'_> {
         }
         let is_copied = present == Some(&settings)
             || self.set(source, &settings, "its settings cannot be copied", HOW_TO_COPY);
-        // Compaction needs all records on the disk.
+        // Compaction needs all records on the local disk.
         let is_to_be_tiered = self.options.tiers && !source.is_compacted() && !settings.contains_key(TIERING);
         if is_copied && is_to_be_tiered && !is_paused {
             settings.insert(TIERING.to_owned(), "true".to_owned());
@@ -259,7 +267,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns whether the controller takes these settings.
+    /// Plans replacing the mirror topic's settings. If the controller rejects them, adds a finding built from
+    /// `failure` and `remedy`, and returns `false`.
     fn set(&mut self, source: &SourceTopic, settings: &ConfigMap, failure: &str, remedy: &str) -> bool {
         let resource = (resource_type::TOPIC, source.name.clone());
         match self.controller.plan_mirrored_settings(self.context, resource, settings) {
@@ -278,7 +287,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Adds what the reader of the catalog has found, and the copies that the catalog lacks for no reason that it names.
+    /// Adds the catalog's own findings, and a finding for each mirror topic whose absence from the catalog they
+    /// do not explain, which means that the source has deleted it.
     fn note_unread(&mut self, catalog: &Catalog) {
         let image = self.image().clone();
         let copy_of = |name: &str| image.topic(name).and_then(|topic| image.mirrors().topic(topic.id));

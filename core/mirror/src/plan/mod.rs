@@ -1,4 +1,5 @@
-//! The metadata records for the operator's commands, and for news from the source.
+//! Plans the metadata records for the operator's mirror commands and for changes at the source. The functions
+//! only read the metadata image; the active controller appends the records that they return.
 
 mod acls;
 mod consumers;
@@ -27,10 +28,11 @@ pub use highwater_core::text::listed;
 
 const NAME_BYTES_MAX: usize = 64;
 
-/// Records, and sentences for the operator.
+/// The result of planning a mirror command: the metadata records to append and the messages for the operator,
+/// or a rejection.
 pub type Planned = Result<(Vec<Record>, Vec<String>), Refusal>;
 
-/// A topic of a mirror.
+/// A mirror topic's general metadata, paired with its mirror-specific metadata.
 pub type Member<'a> = (&'a Topic, &'a MirrorTopic);
 
 fn mirror_record(name: &str, mirror: Mirror) -> Record {
@@ -41,7 +43,8 @@ fn topic_record(id: TopicId, topic: MirrorTopic) -> Record {
     Record::Mirror(MirrorRecord::Topic(id, Some(Box::new(topic))))
 }
 
-/// Refuses `what` in a cluster whose nodes may not all know it.
+/// Rejects the use of `feature` unless the cluster has feature level 7, at which all nodes support mirror
+/// options.
 pub fn check_takes_options(image: &MetadataImage, what: &str) -> Result<(), Refusal> {
     if image.takes_mirror_options() {
         return Ok(());
@@ -52,7 +55,7 @@ pub fn check_takes_options(image: &MetadataImage, what: &str) -> Result<(), Refu
     )))
 }
 
-/// The mirror of this name.
+/// Returns the mirror with the given name, or a rejection if no such mirror exists.
 pub fn mirror_of<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Mirror, Refusal> {
     image.mirrors().get(name).map(|mirror| &**mirror).ok_or_else(|| {
         let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
@@ -60,7 +63,7 @@ pub fn mirror_of<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Mirror,
     })
 }
 
-/// All topics of a mirror, by name.
+/// Returns all topics of a mirror, sorted by name.
 pub fn members<'a>(image: &'a MetadataImage, mirror: &'a str) -> Vec<Member<'a>> {
     let topics = image.mirrors().topics_of(mirror);
     let mut members =
@@ -69,7 +72,8 @@ pub fn members<'a>(image: &'a MetadataImage, mirror: &'a str) -> Vec<Member<'a>>
     members
 }
 
-/// The topics that a command names, each once.
+/// Returns the mirror topics that `scope` selects, sorted by name and without duplicates. Rejects an unknown
+/// mirror or topic.
 pub fn in_scope<'a>(image: &'a MetadataImage, scope: &'a Scope) -> Result<Vec<Member<'a>>, Refusal> {
     mirror_of(image, &scope.mirror)?;
     let all = members(image, &scope.mirror);
@@ -87,7 +91,8 @@ pub fn in_scope<'a>(image: &'a MetadataImage, scope: &'a Scope) -> Result<Vec<Me
     Ok(places.into_iter().map(|place| all[place]).collect())
 }
 
-/// The same leader in a new epoch. Both epochs leap alike: a leap of the leader epoch alone is the sign of a restore.
+/// Returns the partition state with the same leader and both epochs increased by `jump + 1`. The partition
+/// epoch jumps too, because a jump of only the leader epoch signals a restore.
 fn in_next_epoch(state: &PartitionState, leap: i32) -> PartitionState {
     PartitionState {
         leader_epoch: LeaderEpoch(state.leader_epoch.0 + leap + 1),

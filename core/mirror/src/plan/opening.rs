@@ -1,4 +1,8 @@
-//! `promote` and `failover`, which open mirror topics to producers.
+//! Plans the `promote` and `failover` commands, which make mirror topics writable for producers.
+//!
+//! A promotion moves a topic from `Copying` through `Promoting` to `Promoted`; a failover moves it through
+//! `FailingOver` to `FailedOver`. If the command is abandoned between its two steps, the topic returns to
+//! `Copying`.
 
 use super::{Member, Planned, in_next_epoch, in_scope, mirror_of, topic_record};
 use crate::message::{Refusal, Scope};
@@ -9,7 +13,8 @@ use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, PartitionState, Record};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
 
-/// The topics that `promote` is about. A vendor's topic never stands still, so it counts only if the operator has named it.
+/// Returns the topics that `promote` applies to. A vendor's topic never stops growing, so it is included only
+/// if the operator has named it.
 pub fn promotion_scope(
     image: &MetadataImage,
     scope: &Scope,
@@ -32,7 +37,7 @@ pub fn promotion_scope(
     Ok(Scope { mirror: scope.mirror.clone(), topics: names })
 }
 
-/// Plans the first step of `promote`: producers are told to try again.
+/// Plans the first step of `promote`, after which producers receive a retriable error from the topics.
 pub fn begin_promotion(image: &MetadataImage, scope: &Scope, fences: bool) -> Planned {
     let is_paused = mirror_of(image, &scope.mirror)?.is_paused;
     let mut records = Vec::new();
@@ -56,7 +61,8 @@ pub fn begin_promotion(image: &MetadataImage, scope: &Scope, fences: bool) -> Pl
     Ok((records, Vec::new()))
 }
 
-/// Plans the promotion of all these topics together. Without records, the sentences say what it waits for.
+/// Plans the atomic promotion of all `topics`. If any topic is not ready, returns no records, and the messages
+/// list the reasons.
 pub fn promote(image: &MetadataImage, topics: &[(TopicId, SourceEnds)], reports: &Reports) -> Planned {
     let (mut records, mut waits) = (Vec::new(), Vec::new());
     for (id, source) in topics {
@@ -71,7 +77,8 @@ pub fn promote(image: &MetadataImage, topics: &[(TopicId, SourceEnds)], reports:
     Ok((if waits.is_empty() { records } else { Vec::new() }, waits))
 }
 
-/// Plans the first step of `failover`: the leaders stop copying, so that they can say what they have.
+/// Plans the first step of `failover`: the leaders stop copying, so that they can report their final end
+/// offsets.
 pub fn begin_failover(image: &MetadataImage, scope: &Scope) -> Planned {
     let mut records = Vec::new();
     for (topic, copy) in in_scope(image, scope)? {
@@ -85,7 +92,8 @@ pub fn begin_failover(image: &MetadataImage, scope: &Scope) -> Planned {
     Ok((records, Vec::new()))
 }
 
-/// Plans the second step of `failover`.
+/// Plans the second step of `failover`, which makes the topics writable and records the end offsets that the
+/// leaders reported.
 pub fn fail_over(image: &MetadataImage, scope: &Scope, reports: &Reports) -> Planned {
     let mut records = Vec::new();
     for (topic, _) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
@@ -99,7 +107,8 @@ pub fn fail_over(image: &MetadataImage, scope: &Scope, reports: &Reports) -> Pla
     Ok((records, Vec::new()))
 }
 
-/// Plans that these topics are copied again, because the command that began their promotion is gone.
+/// Plans the return of these topics to the `Copying` phase, because the command that started their promotion or
+/// failover was abandoned.
 pub fn lapse(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
     let mut records = Vec::new();
     for id in topics {

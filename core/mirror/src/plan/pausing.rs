@@ -1,4 +1,4 @@
-//! `pause` and `resume`, and the cuts of `resume --truncate`.
+//! Plans the `pause` and `resume` commands, including the truncations of `resume --truncate`.
 
 use super::{Planned, in_next_epoch, in_scope, mirror_of, mirror_record, topic_record};
 use crate::catalog::Catalog;
@@ -12,7 +12,7 @@ use highwater_core::metadata::{
 };
 use highwater_core::time::Timestamp;
 
-/// Plans a pause.
+/// Plans pausing the topics in `scope`, or the entire mirror if the scope lists no topics.
 pub fn pause(image: &MetadataImage, scope: &Scope) -> Planned {
     let topics = in_scope(image, scope)?;
     if scope.topics.is_empty() {
@@ -30,16 +30,17 @@ pub fn pause(image: &MetadataImage, scope: &Scope) -> Planned {
     Ok((records, notes))
 }
 
-/// What `resume --truncate` goes by.
+/// The additional inputs for planning `resume --truncate`.
 #[derive(Clone, Copy, Debug)]
 pub struct Truncation<'a> {
-    /// The source as it is now. A topic that was created again has its new id here.
+    /// The source's current catalog. A topic that was recreated at the source appears with its new id.
     pub catalog: &'a Catalog,
-    /// The time at which a new copy begins.
+    /// The current time, which becomes the start time of the new copy of a recreated topic.
     pub now: Timestamp,
 }
 
-/// Plans the end of a pause, and another attempt for stopped partitions.
+/// Plans the end of a pause and another attempt for stopped partitions. `truncation` is `Some` for
+/// `resume --truncate`.
 pub fn resume(
     image: &MetadataImage,
     scope: &Scope,
@@ -58,7 +59,7 @@ pub fn resume(
         records.push(mirror_record(&scope.mirror, Mirror { is_paused: false, ..mirror.clone() }));
     }
     for (topic, copy) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
-        // A topic cannot lose partitions, so its copy is replaced as a whole.
+        // A topic cannot lose partitions, so the mirror topic is deleted and created again.
         let source = cut.and_then(|cut| cut.catalog.topic(&topic.name));
         if source
             .is_some_and(|source| source.partitions < topic.partition_count() && source.id != copy.source_id)
@@ -87,7 +88,8 @@ pub fn resume(
             }
             None => {}
         }
-        // Only a cut removes the cause. Otherwise the leader says whether the stop is over.
+        // Only a truncation removes the cause of a stop. Otherwise the leader reports whether the partition has
+        // recovered.
         if next.cuts != copy.cuts && !image.mirrors().stopped(topic.id).is_empty() {
             records.push(Record::Mirror(MirrorRecord::Stopped(topic.id, Vec::new())));
         }
@@ -101,7 +103,8 @@ pub fn resume(
     Ok((records, notes))
 }
 
-/// Adds to the `records` of [`resume`] which groups have read what it drops. Returns a sentence about those.
+/// Appends to the `records` of [`resume`] an offset conflict for each group that has consumed records which the
+/// truncation drops. Returns a message for the operator if such groups exist.
 pub fn doubt_truncated_groups(here: Here<'_>, records: &mut Vec<Record>) -> Option<String> {
     let groups = here.truncated_groups(&here.image.replayed(records.iter()));
     if groups.is_empty() {
@@ -126,7 +129,8 @@ pub(super) fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {
         || topic.partitions.iter().any(|(index, _)| is_in_store(*index))
 }
 
-/// Refuses new cuts of a tiered topic: replicas rely on what the object store has, and a leader may be uploading more.
+/// Rejects new truncations of a tiered topic: replicas rely on the records in the object store, and a leader
+/// may be uploading more.
 fn check_cuts(
     image: &MetadataImage,
     topic: &Topic,
@@ -173,8 +177,9 @@ fn truncate(
         }
     }
     for (index, to) in cuts {
-        let state = in_next_epoch(topic.partitions.get(&index).expect("it is a partition of the topic"), 0);
-        // A replica that was away has not made an earlier cut, but it follows a leader that has before it can lead.
+        let state = in_next_epoch(topic.partitions.get(&index).expect("the partition belongs to the topic"), 0);
+        // Replacing an earlier truncation is safe. A replica that was offline has not applied it, but must
+        // follow a leader that has before it can lead.
         next.cuts.retain(|cut| cut.partition != index);
         next.cuts.push(MirrorCut { partition: index, leader_epoch: state.leader_epoch, to });
         records.push(Record::PartitionChange {

@@ -1,4 +1,5 @@
-//! What the metadata remember of the leaders' reports, because a leader that starts anew knows only its log.
+//! Persists parts of the leaders' reports in the metadata, because a new or restarted leader knows only its own
+//! log.
 
 use super::{Planned, in_scope, members, topic_record};
 use crate::copy::tombstone_ms;
@@ -10,13 +11,16 @@ use highwater_core::metadata::{
     MetadataImage, MirrorRecord, MirrorTopic, MissedOffsets, PlanContext, Record, Topic,
 };
 
-/// How much the noted time may trail that of the leaders: while a topic is behind, and while it is not.
+/// How far, in milliseconds, the persisted catch-up time of a lagging topic may trail the time that its leaders
+/// report. `CAUGHT_UP_PERSIST_INTERVAL_MS` is the limit for a topic that does not lag.
 const BEHIND_STEP_MS: i64 = 30_000;
 const CURRENT_STEP_MS: i64 = 600_000;
 
-/// Plans a note of the time at which each topic had everything, of the offsets that it has missed, and of its stopped partitions.
+/// Plans the records that persist, for each mirror topic, the time at which it was last caught up, its missed
+/// offsets and its stopped partitions.
 ///
-/// A new leader of a compacted topic goes by that time ([`crate::status::Stop::Outdated`]), and so do the metrics.
+/// A new leader of a compacted topic uses that time to detect missed tombstones
+/// ([`crate::status::Stop::Outdated`]), and the metrics use it too.
 pub fn note_progress(
     image: &MetadataImage,
     context: PlanContext<'_>,
@@ -35,7 +39,7 @@ pub fn note_progress(
             records.push(Record::Mirror(MirrorRecord::Stopped(topic.id, stopped)));
         }
         let of_topic = || topic.partitions.iter().map(|(index, _)| report_of(topic, *index, reports));
-        // `None` is the least: one partition that was never current decides.
+        // `None` sorts first, so a single partition that has never caught up skips the topic.
         let Some(Some(all_at)) = of_topic().map(|report| report?.current_at).min() else { continue };
         let is_behind = |report: &PartitionReport| {
             report.state != CopyState::Copying
@@ -59,7 +63,8 @@ fn report_of<'a>(
     reports.get(&TopicPartition { topic_id: topic.id, partition })
 }
 
-/// The partitions that have stopped, and have not copied anything since.
+/// Returns the partitions of `topic` that have stopped and have not resumed copying since, each with its stop
+/// reason.
 fn stopped(image: &MetadataImage, topic: &Topic, reports: &Reports) -> Vec<(PartitionIndex, Stop)> {
     let noted = image.mirrors().stopped(topic.id);
     let mut stopped = Vec::new();
@@ -74,7 +79,8 @@ fn stopped(image: &MetadataImage, topic: &Topic, reports: &Reports) -> Vec<(Part
     stopped
 }
 
-/// Puts the noted stops into the reports of new leaders that cannot ask the source, and so cannot find them again.
+/// Restores the persisted stop reasons in the reports of waiting or paused partitions, whose new leaders cannot
+/// query the source to detect the stop again.
 pub fn recall_stops(image: &MetadataImage, reports: &mut Reports) {
     for (id, report) in reports.iter_mut() {
         let noted = image.mirrors().stopped(id.topic_id).iter().find(|(index, _)| *index == id.partition);
@@ -84,7 +90,8 @@ pub fn recall_stops(image: &MetadataImage, reports: &mut Reports) {
     }
 }
 
-/// All that a topic has missed: what the metadata remember, and what its leaders have missed since.
+/// Returns, per partition, the offsets that the source deleted before they were copied: the persisted values,
+/// plus the offsets that the current leaders have reported since.
 pub fn missed(image: &MetadataImage, topic: &Topic, reports: &Reports) -> Vec<MissedOffsets> {
     let noted = image.mirrors().missed(topic.id);
     let mut missed = Vec::new();
@@ -96,7 +103,8 @@ pub fn missed(image: &MetadataImage, topic: &Topic, reports: &Reports) -> Vec<Mi
         missed.extend(match (noted, reported) {
             (Some(noted), Some(new)) if new.last.1 > noted.last.1 => {
                 let count = noted.count.saturating_add(new.last.1.0 - new.last.0.max(noted.last.1).0);
-                // The leader's own count is higher if it has missed offsets twice since the last note.
+                // The leader's own count is higher if it has missed offsets twice since the count was last
+                // persisted.
                 let is_accepted = noted.count == 0;
                 Some(MissedOffsets { count: if is_accepted { count } else { count.max(new.count) }, ..new })
             }
@@ -106,7 +114,8 @@ pub fn missed(image: &MetadataImage, topic: &Topic, reports: &Reports) -> Vec<Mi
     missed
 }
 
-/// Plans that the offsets which these topics have missed so far no longer count.
+/// Plans the records for `--accept-missed`, which resets the count of offsets that these topics have missed so
+/// far.
 pub fn accept_missed(image: &MetadataImage, scope: &Scope, reports: &Reports) -> Planned {
     super::check_takes_options(image, "--accept-missed")?;
     let (mut records, mut notes) = (Vec::new(), Vec::new());

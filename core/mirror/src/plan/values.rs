@@ -1,4 +1,5 @@
-//! Quotas, and the settings of groups. The mirror remembers each value that it has copied, so one that was set here wins.
+//! Plans the copying of quotas and group settings. The mirror records each value that it copies, so that it can
+//! recognise and keep a value that an operator set in the target.
 
 use super::follow::Draft;
 use crate::catalog::Catalog;
@@ -11,9 +12,10 @@ use highwater_protocol::messages::{
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
+/// Identifies a quota or group setting by its owner and its name.
 type Key = (ValueOwner, String);
 
-/// A value as the mirror has copied it, and the rule that remembers that.
+/// A quota or group setting as the mirror last copied it, with the metadata rule that records the copy.
 struct Brought {
     value: String,
     rule: CopiedRule,
@@ -48,7 +50,8 @@ impl Draft<'_> {
         }
     }
 
-    /// A share group that moves before its dead-letter topic cannot write there.
+    /// Adds a note for each share group whose dead-letter topic is an unpromoted mirror topic. If the group
+    /// migrates before that topic is promoted, it cannot write dead letters.
     pub(super) fn note_dead_letter_topics(&mut self, catalog: &Catalog) {
         for ((group, _), name) in
             catalog.group_settings.iter().flatten().filter(|((_, key), _)| key == DEAD_LETTER_TOPIC)
@@ -76,7 +79,7 @@ impl Draft<'_> {
                 | CopiedRule::Consumer(..)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
-                // Level 6 does not remember the value, so any that is here counts as copied.
+                // Feature level 6 does not record the value, so any value in the target counts as copied.
                 CopiedRule::Quota(entity, name) => {
                     let key = (ValueOwner::Clients(entity.clone()), name.clone());
                     let value = self.present_value(&key).unwrap_or_default();
@@ -126,7 +129,8 @@ impl Draft<'_> {
         self.findings.push(Finding::new(verdict, sentence));
     }
 
-    /// Notes that this value is the mirror's, or that none is.
+    /// Plans the rule records that mark `value` as copied by the mirror, replacing the rule in `before`. `None`
+    /// marks no value as copied.
     fn remember(&mut self, (owner, name): &Key, value: Option<&String>, before: Option<&Brought>) {
         let rule = value.and_then(|value| match owner {
             _ if self.image().takes_mirror_options() => {
@@ -143,7 +147,8 @@ impl Draft<'_> {
         }
     }
 
-    /// An error is the controller's sentence.
+    /// Plans the records that set a quota or group setting, or remove it if `value` is `None`. Returns the
+    /// controller's error message if the change is invalid.
     fn plan_value(&self, (owner, name): &Key, value: Option<&String>) -> Result<Vec<Record>, String> {
         let group = match owner {
             ValueOwner::Clients(entity) => return self.plan_quota(entity, name, value),
@@ -161,7 +166,7 @@ impl Draft<'_> {
         key: &str,
         value: Option<&String>,
     ) -> Result<Vec<Record>, String> {
-        let value = value.map(|value| value.parse::<f64>().expect("it was written from a number"));
+        let value = value.map(|value| value.parse::<f64>().expect("the value was formatted from a number"));
         let part = |(kind, name): &(String, Option<String>)| EntityData {
             entity_type: kind.clone(),
             entity_name: name.clone(),

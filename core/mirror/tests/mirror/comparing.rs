@@ -1,4 +1,5 @@
-//! What does not follow the source blindly, and what is said instead.
+//! Tests of the settings, ACLs and quotas that a mirror deliberately does not copy, and of the findings that it
+//! reports instead.
 
 use crate::copying::{copied, source};
 use crate::following::{add, map};
@@ -24,7 +25,8 @@ fn settings(world: &World) -> &ConfigMap {
     world.image.config(&ConfigResource::Topic(world.id(0).topic_id))
 }
 
-/// An operator changes one setting of the copy. An error is the refusal.
+/// Changes one setting of the mirror topic, as an operator would. Returns the controller's error message if it
+/// rejects the change.
 fn alter(world: &mut World, name: &str, value: &str) -> Result<(), String> {
     let mut wanted = settings(world).clone();
     wanted.insert(name.to_owned(), value.to_owned());
@@ -101,7 +103,7 @@ fn of_two_defaults_that_protect_records_the_safer_one_applies() {
         let copy = TopicCopy { layers, present: None, replicas: 3, keeps_longer: false, options };
         let translated =
             copy.translate(&SourceTopic { defaults: map(&[(LEAST, theirs)]), ..SourceTopic::default() });
-        assert_eq!(translated.settings.get(LEAST).map(String::as_str), set, "{ours} here, {theirs} there");
+        assert_eq!(translated.settings.get(LEAST).map(String::as_str), set, "{ours} in the target, {theirs} at the source");
         assert_eq!(translated.findings.is_empty(), set.unwrap_or(ours) == theirs);
     }
 }
@@ -157,7 +159,7 @@ fn a_denial_of_writes_comes_along_only_if_it_is_as_old_as_the_grants() {
     assert!(late.iter().all(|acl| !is_here(&world, acl)));
     assert!(
         is_here(&world, &Acl { operation: Operation::Read, ..deny("gone", TOPIC) }),
-        "a reader is shut out here, too"
+        "reads are denied in the target too"
     );
     assert_eq!(
         found
@@ -173,7 +175,7 @@ fn a_denial_of_writes_comes_along_only_if_it_is_as_old_as_the_grants() {
     acls.push(readers.clone());
     let found = follow_acls(&mut world, &acls);
     assert!(found.iter().all(|it| !it.contains("has removed")), "{found:?}");
-    assert!(!is_here(&world, &readers), "the old cluster is being taken apart");
+    assert!(!is_here(&world, &readers), "the source is being decommissioned");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Records: what is copied, and when a partition stops.
+//! Tests of how a mirror copies records, and of the conditions under which a partition stops.
 
 use crate::source::{Source, SourceLog, filled, marker, numbered, plain};
 use crate::world::{CONTEXT, NAME, World, all, at, mirror};
@@ -9,7 +9,7 @@ use highwater_core::random::SplitMix64;
 use highwater_mirror::plan;
 use highwater_mirror::status::{CopyState, Stop};
 
-/// A source whose partitions have so many batches of three records.
+/// Creates a model source with `partitions` partitions, each containing `batches` batches of three records.
 pub(crate) fn source(partitions: usize, batches: usize) -> Source {
     let mut source = Source::new(partitions);
     for log in &mut source.logs {
@@ -153,7 +153,7 @@ pub(crate) fn lost_records_are_found_at_their_first_offset_and_cut_only_when_ask
         );
         world.run(500);
         world.assert_same(0);
-        // The order stays in the metadata, and a later leader must not cut again.
+        // The truncation stays in the metadata, and a later leader must not apply it again.
         let fetched = world.report(0).bytes;
         world.elect(0);
         world.run(500);
@@ -179,7 +179,7 @@ pub(crate) fn a_topic_that_is_deleted_or_made_anew_keeps_its_records() {
     world.source.logs.clear();
     world.run(500);
     assert_eq!(world.state(0), CopyState::Stopped(Stop::Deleted));
-    // The new topic happens to begin with the same batches.
+    // The new topic happens to start with the same batches.
     world.source = source(1, 5);
     world.source.topic.id = TopicId([6; 16]);
     world.run(4000);
@@ -202,7 +202,8 @@ fn a_damaged_batch_stops_its_partition_alone() {
     world.assert_same(0);
 }
 
-/// The source writes four batches while it is away, and retention takes all but the last.
+/// Takes the source offline, appends four batches there and deletes all but the last, as retention would. Then
+/// lets the mirror resume.
 fn overtake(world: &mut World) {
     world.source.is_away = true;
     world.run(20);
@@ -321,7 +322,7 @@ fn a_pause_and_a_rate_hold_fetches_back() {
     world.assert_same(0);
 }
 
-/// What a cleaner leaves of a batch of three records: the last one.
+/// Simulates compaction of the batch at `index` in the source's log, retaining only the batch's last record.
 fn cleaned(log: &mut SourceLog, place: usize) {
     let (header, bytes) = log.batches[place].clone();
     let mut builder = Builder::retaining(&header);

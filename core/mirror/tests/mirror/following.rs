@@ -1,4 +1,4 @@
-//! Topics, settings, ACLs and quotas, and the mirror's own definition.
+//! Tests of how a mirror copies topics, settings, ACLs and quotas, and of creating and deleting a mirror.
 
 use crate::copying::{copied, source};
 use crate::source::TOPIC;
@@ -64,7 +64,7 @@ fn settings_follow_but_for_those_of_one_cluster() {
     world.commit(plan::fail_over(&world.image, &all(), &Default::default()));
     world.source.topic.settings.clear();
     world.follow(&world.source.catalog());
-    assert_eq!(retention(&world), Some(1000), "a promoted topic is ours");
+    assert_eq!(retention(&world), Some(1000), "a promoted topic uses its own retention");
 }
 
 #[test]

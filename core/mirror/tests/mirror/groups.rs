@@ -1,4 +1,4 @@
-//! The offsets of one group in both clusters.
+//! Tests of the comparison of one group's offsets in source and target.
 
 use crate::copying::{copied, source};
 use crate::following::add;
@@ -22,7 +22,8 @@ struct Both {
 }
 
 impl Both {
-    /// The copy has 30 records.
+    /// Creates a fixture whose mirror has copied 30 records. `is_active_in_target` indicates whether the group
+    /// consumes in the target.
     fn new(works_here: bool) -> Self {
         Self {
             world: copied(source(1, 10)),
@@ -58,7 +59,8 @@ impl Both {
         ([group], [(GROUP.to_owned(), held)].into_iter().collect())
     }
 
-    /// One round. Returns the offset that is written here, and the worst verdict.
+    /// Runs one comparison with the given committed offsets. Returns the offset to commit in the target and the
+    /// most severe verdict, if any.
     fn compare(&mut self, theirs: Option<i64>, ours: Option<i64>) -> (Option<i64>, Option<Verdict>) {
         let ((groups, held), reports) = (self.sides(theirs, ours), self.world.reports());
         let here = Here { image: &self.world.image, mirror: NAME, reports: &reports, held: &held };
@@ -117,7 +119,7 @@ fn a_group_that_has_moved_differs_only_while_it_is_behind() {
     assert_eq!(both.compare(Some(9), Some(12)), (None, Some(Verdict::Note)));
     assert_eq!(both.attach(9, 12), Some(9));
     both.promote();
-    assert_eq!(both.attach(9, 40), None, "it has moved for good");
+    assert_eq!(both.attach(9, 40), None, "the group has migrated permanently");
 }
 
 #[test]
@@ -149,7 +151,7 @@ fn commits_on_both_sides_between_two_rounds_differ_until_the_group_goes_on_only_
     }
     assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Note));
     assert_eq!(both.compare(None, Some(25)).1, None);
-    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Note), "it was only hidden");
+    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Note), "the source offset was only hidden");
 }
 
 #[test]

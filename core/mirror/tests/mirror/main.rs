@@ -1,4 +1,4 @@
-//! The decisions of a mirror, between a model of a source and real replicas.
+//! Tests of the mirror's decision logic, with a model of the source cluster and real replicas in the target.
 
 mod comparing;
 mod copying;

@@ -1,4 +1,4 @@
-//! `promote` and `failover`, and the offsets of groups.
+//! Tests of `promote` and `failover`, and of their effect on copied group offsets.
 
 use crate::copying::{copied, source};
 use crate::source::{TOPIC, filled, marker, numbered, plain};
@@ -94,7 +94,7 @@ pub(crate) fn our_producers_are_not_taken_for_those_of_the_source() {
     assert_eq!(
         refused.unwrap_err().code,
         ErrorCode::InvalidProducerEpoch,
-        "which ends the coordinator's attempts"
+        "this error stops the coordinator's retries"
     );
 
     assert!(promote(&mut world).is_empty());
@@ -102,7 +102,8 @@ pub(crate) fn our_producers_are_not_taken_for_those_of_the_source() {
         let [first, again] = [(); 2].map(|()| held.produce(ours()).unwrap());
         assert_eq!((first.base_offset, first.is_duplicate, again.is_duplicate), (Offset(2), false, true));
         assert_eq!(held.produce(marker(Marker::Commit, 1, 0)).unwrap().base_offset, Offset(3));
-        // Followers and recovery read the log, and a checkpoint must not forget again.
+        // Followers and recovery rebuild the producer state from the log, and loading a checkpoint must not
+        // clear that state a second time.
         assert_eq!(producers_of(&held.batches), *held.replica.producers());
         let snapshot = held.replica.producers().snapshot(Offset(4));
         assert_eq!(Producers::from_snapshot(&snapshot).unwrap().0, *held.replica.producers());
@@ -138,7 +139,7 @@ fn a_cut_before_the_promotion_opens_a_copied_transaction_again() {
     source.logs[0].append(&marker(Marker::Commit, 0, 0));
     let mut world = copied(source);
     fail_over(&mut world);
-    // The next leader lacks the marker.
+    // The next leader does not have the commit marker.
     world.held(0, |held: &mut Held| {
         let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(PROMOTED_EPOCH_MIN + 2));
         let partition_epoch = PartitionEpoch(leader_epoch.0);
@@ -203,7 +204,7 @@ pub(crate) fn offsets_are_held_back_to_what_both_clusters_have() {
     assert_eq!(copied_offsets(&mut world), [4, 6]);
     promote(&mut world);
     world.held(1, |held| held.produce(plain("ours", 5))).unwrap();
-    assert_eq!(copied_offsets(&mut world), [4, 6], "later offsets mean other records");
+    assert_eq!(copied_offsets(&mut world), [4, 6], "later offsets refer to different records");
 
     let mut world = copied(source(2, 2));
     fail_over(&mut world);

@@ -1,4 +1,4 @@
-//! A source with one broker and one topic, which answers as Kafka does.
+//! A model of a source cluster with one broker and one topic, which responds as Kafka does.
 
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, Builder, Codec, Marker, TransactionNumber, ValidBatch, stamp};
@@ -48,7 +48,7 @@ impl SourceLog {
         self.batches.push((stamped.header, [stamped.head(), stamped.rest()].concat()));
     }
 
-    /// An unclean election: a new leader has only the batches before this offset.
+    /// Simulates an unclean election: the new leader has only the batches that start before `offset`.
     pub(crate) fn lose_from(&mut self, offset: i64) {
         self.batches.retain(|(header, _)| header.base_offset.0 < offset);
         (self.end, self.epoch) = (offset, self.epoch + 1);
@@ -90,7 +90,8 @@ impl SourceLog {
     }
 }
 
-/// A partition in a session, with the start and end that were last told.
+/// A partition in the model's fetch session: its fetch parameters, and the log start and high watermark last
+/// sent to the mirror.
 type Cached = (FetchPartition, Option<(i64, i64)>);
 
 #[derive(Default)]
@@ -100,7 +101,7 @@ pub(crate) struct Source {
     pub(crate) logs: Vec<SourceLog>,
     pub(crate) is_away: bool,
     pub(crate) keeps_sessions: bool,
-    /// The epoch of the session's next fetch, and its partitions.
+    /// The fetch session: the epoch that the next fetch must have, and the partitions by index.
     pub(crate) session: (i32, BTreeMap<i32, Cached>),
 }
 

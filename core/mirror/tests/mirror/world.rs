@@ -1,4 +1,4 @@
-//! A cluster of one broker with a mirror, and its source.
+//! The test fixture: a single-broker target cluster with one mirror, and a model of the mirror's source.
 
 use crate::source::{CLUSTER, Source, TOPIC};
 use highwater_core::batch::{BatchHeader, StampedBatch, ValidBatch};
@@ -26,7 +26,7 @@ pub(crate) fn at(ms: u64) -> Now {
     Now { mono: Instant::ZERO + Duration::from_millis(ms), wall: Timestamp(1_000_000 + ms as i64) }
 }
 
-/// A replica whose log is a list, and whose disk is done at once.
+/// A replica with an in-memory log, whose disk operations complete immediately.
 pub(crate) struct Held {
     pub(crate) replica: Replica,
     pub(crate) batches: Vec<StampedBatch>,
@@ -82,7 +82,7 @@ impl Held {
         let produce = Input::Produce { token: Token(1), batch, acks: Acks::Leader, leader_epoch: None };
         match self.input(produce).pop() {
             Some(Reply::Produced(result)) => result,
-            other => panic!("a produce is answered with {other:?}"),
+            other => panic!("unexpected reply to a produce: {other:?}"),
         }
     }
 }
@@ -145,7 +145,7 @@ pub(crate) struct World {
     pub(crate) copier: Copier,
     pub(crate) source: Source,
     pub(crate) ms: u64,
-    /// Every fetch that the source has got.
+    /// All fetch requests that the mirror has sent to the source, in order.
     pub(crate) fetches: Vec<FetchRequest>,
     ids: u8,
 }
@@ -181,13 +181,14 @@ impl World {
         TopicPartition { topic_id: self.image.topic(TOPIC).unwrap().id, partition: PartitionIndex(index) }
     }
 
-    /// Carries records out as a node does, and returns the plan's sentences.
+    /// Applies a plan's records to the metadata, the replicas and the copier, as a node does. Returns the
+    /// plan's messages for the operator.
     pub(crate) fn commit(&mut self, planned: Planned) -> Vec<String> {
         let (records, notes) = planned.unwrap();
         let before = std::mem::take(&mut self.image);
         self.image = before.replayed(&records);
         self.image.assert_invariants();
-        // A node that gets a snapshot instead of the records comes to the same.
+        // A node that receives a snapshot instead of the records must reach the same state.
         let difference = self.image.changes_since(&before);
         let removes = |records: &[Record]| records.iter().any(|it| matches!(it, Record::RemoveTopic { .. }));
         assert_eq!(removes(&difference), removes(&records));
@@ -216,7 +217,8 @@ impl World {
         notes
     }
 
-    /// Plans until the catalog asks for no more, and returns what cannot come along.
+    /// Plans and commits changes until the target matches `catalog`. Returns the remaining findings, each
+    /// prefixed with its verdict.
     pub(crate) fn follow(&mut self, catalog: &Catalog) -> Vec<String> {
         for _ in 0..10 {
             self.ids += 1;
@@ -229,10 +231,11 @@ impl World {
             }
             self.commit(Ok((records, Vec::new())));
         }
-        panic!("the same catalog asks for changes without end");
+        panic!("planning the same catalog never converges");
     }
 
-    /// Our leader is elected again, and has forgotten all but its log.
+    /// Re-elects the partition's target leader in a new epoch, which discards all of its copying state except
+    /// the log.
     pub(crate) fn elect(&mut self, index: i32) {
         let partition = self.id(index);
         let state = self.image.partition(partition).unwrap().elect(HERE);
@@ -245,7 +248,8 @@ impl World {
         }
     }
 
-    /// Lets 10 ms pass, in which the source answers all requests. Returns how many there were.
+    /// Polls the copier, advances the clock by 10 ms, and delivers the source's responses. Returns the number
+    /// of requests.
     pub(crate) fn step(&mut self) -> usize {
         let requests = self.copier.poll(at(self.ms), &self.replicas);
         let count = requests.len();
@@ -293,7 +297,8 @@ impl World {
         look(self.replicas.0.borrow_mut().get_mut(&PartitionIndex(index)).unwrap())
     }
 
-    /// The copy has the source's start, end and bytes, but for the leader epochs.
+    /// Asserts that the copy of a partition has the same start offset, end offset and batch bytes as the
+    /// source, ignoring leader epochs.
     #[track_caller]
     pub(crate) fn assert_same(&mut self, index: i32) {
         let (report, log) = (self.report(index), &self.source.logs[index as usize]);

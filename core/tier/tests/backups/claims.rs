@@ -1,4 +1,4 @@
-//! Who gets a store.
+//! Tests of the ownership markers that decide which cluster may write to an object store.
 
 use crate::world::Cluster;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ fn standing(cluster: &Cluster, seen: Option<u32>) -> Standing {
     Standing::of(finish(claim::newest(&*cluster.store, seen)).unwrap(), &cluster.owner())
 }
 
-/// What its active controller does.
+/// Tries to establish the cluster's ownership of the store, as the cluster's active controller does.
 fn establish(cluster: &Cluster) -> Result<Standing, ClaimError> {
     finish(claim::establish(&*cluster.store, standing(cluster, None), &cluster.image, false, cluster.now))
 }
@@ -23,7 +23,7 @@ fn the_second_cluster_is_refused_although_it_has_the_same_id() {
     assert_eq!(standing(&second, None), Standing::Unclaimed);
     assert_eq!(establish(&first).unwrap().generation(), Some(0));
 
-    // The second has looked before the first claimed.
+    // The second cluster read the ownership status before the first cluster wrote its marker.
     let late =
         finish(claim::establish(&*store, Standing::Unclaimed, &second.image, false, second.now)).unwrap();
     assert!(matches!(&late, Standing::Foreign(claim) if claim.owner == first.owner()), "{late:?}");

@@ -1,4 +1,4 @@
-//! What the sweep deletes, and what it must not.
+//! Tests of which objects garbage collection deletes, and which it must retain.
 
 use crate::world::{Cluster, DELAY, DELAY_MS, Upload, partition};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use highwater_tier::garbage::{Collected, CollectionError, Hold};
 use highwater_tier::names::{TOPICS, partition_prefix};
 use std::time::Duration;
 
-/// A cluster whose topic 1 has had so many uploads.
+/// Returns a cluster whose topic 1 has completed `uploads` uploads.
 fn with_uploads(uploads: usize) -> Cluster {
     let mut cluster = Cluster::first();
     cluster.create(1);
@@ -79,7 +79,7 @@ fn a_partition_whose_page_is_damaged_keeps_everything() {
 
     let swept = cluster.sweep_later();
     assert_eq!(cluster.store.names(&partition_prefix(partition(1))), before);
-    assert_eq!((swept.skipped, swept.objects), (1, 2), "the other topic is swept");
+    assert_eq!((swept.skipped, swept.objects), (1, 2), "the other topic is still collected");
     assert!(swept.first_error.unwrap().contains(&page));
 }
 
@@ -143,7 +143,7 @@ fn a_restored_cluster_goes_only_by_its_own_backups() {
     assert_eq!(new.sweep_later().backups, 2);
     new.assert_clean();
 
-    // The old cluster comes back, and somebody has deleted the new claim.
+    // The old cluster runs again after the new cluster's ownership marker was deleted.
     old.store.remove(&claim::name(1));
     old.back_up();
     old.wait(DELAY_MS);
@@ -172,7 +172,7 @@ fn a_hold_keeps_a_deleted_topic_until_its_restore_has_failed() {
 fn a_restored_topic_survives_a_listing_that_misses_its_hold() {
     let mut cluster = with_uploads(4);
     let chosen = cluster.load(cluster.back_up());
-    // This backup has dropped all that the chosen one names.
+    // The next backup references none of the objects that the chosen backup references.
     cluster.upload(1, true);
     cluster.upload(1, true);
     cluster.back_up();
@@ -188,14 +188,16 @@ fn a_restored_topic_survives_a_listing_that_misses_its_hold() {
     assert!(cluster.named(&cluster.image).len() > cluster.named(&chosen).len());
 }
 
-/// A random history of three topics at a time.
+/// Applies random uploads, elections, topic deletions, restores, backups and garbage collections to a cluster.
+/// Each step selects one of the three newest topics.
 struct History {
     cluster: Cluster,
     random: SplitMix64,
     schedule: Schedule,
     topics: u8,
     uploads: Vec<Upload>,
-    /// A topic that has its hold, with the backup and the time by which the restore must end.
+    /// The restore in progress: the topic whose objects are on hold, the backup to restore from, and the
+    /// restore's deadline.
     restore: Option<(u8, MetadataImage, Timestamp)>,
     restored: usize,
 }
@@ -288,7 +290,7 @@ fn every_kept_backup_stays_whole_and_a_quiet_store_gets_clean() {
         (0..300).for_each(|_| history.step());
         history.cluster.assert_whole();
 
-        // Only an election ends an upload that its leader never proposes.
+        // An upload that its leader never proposes becomes garbage only after an election.
         for topic in 1..=history.topics {
             if history.cluster.image.partition(partition(topic)).is_some() {
                 history.cluster.elect(topic);

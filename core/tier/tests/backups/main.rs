@@ -1,4 +1,4 @@
-//! Claims, backups of the metadata and the sweep, on a store in memory.
+//! Tests of ownership markers, metadata backups and garbage collection, on an in-memory object store.
 
 mod claims;
 mod garbage;

@@ -1,4 +1,4 @@
-//! The object of the metadata, and when it is written.
+//! Tests of the encoding of metadata backups, and of the schedule for writing them.
 
 use crate::world::{Cluster, partition};
 use highwater_core::ids::{BrokerEpoch, BrokerId, Offset, ProducerId};
@@ -30,7 +30,8 @@ fn registration(epoch: i64, state: BrokerState) -> Record {
     Record::RegisterBroker { id: BrokerId(1), registration }
 }
 
-/// A cluster with a little of everything.
+/// Returns a cluster whose metadata contain topics, manifest pointers, brokers, a setting, producer ids and a
+/// restore.
 fn used() -> Cluster {
     let mut cluster = Cluster::first();
     for topic in [1, 2] {
@@ -113,14 +114,14 @@ fn wrong_records_behind_a_good_checksum_cause_no_panic() {
             Err(_) => refused += 1,
         }
     }
-    assert!(loaded > 100 && refused > 100, "{loaded} were loaded and {refused} refused");
+    assert!(loaded > 100 && refused > 100, "{loaded} were loaded and {refused} rejected");
 }
 
 #[test]
 fn the_order_of_the_metadata_counts_among_backups_before_a_time() {
     let name =
         |generation, offset, time| BackupName { generation, offset: Offset(offset), time: Timestamp(time) };
-    // The old cluster wrote once more after the restore.
+    // The old cluster wrote one more backup after the restore.
     let names = [name(0, 50, 100), name(0, 90, 300), name(1, 7, 200)];
     assert_eq!(backup::newest_at(&names, Timestamp(99)), None);
     assert_eq!(backup::newest_at(&names, Timestamp(100)), Some(names[0]));
@@ -144,7 +145,7 @@ fn a_backup_is_due_each_interval_in_which_the_metadata_changed() {
     assert!(!schedule.is_due(at(59), MINUTE, 0, &cluster.image));
     assert!(schedule.is_due(at(60), MINUTE, 0, &cluster.image));
 
-    assert!(!schedule.is_due(at(60), MINUTE, 1, &cluster.image), "the restore has only claimed");
+    assert!(!schedule.is_due(at(60), MINUTE, 1, &cluster.image), "the restore has only written its ownership marker");
     cluster.image.replay(&Record::Restored { generation: 1 });
     assert!(schedule.is_due(at(60), MINUTE, 1, &cluster.image));
 }

@@ -1,4 +1,5 @@
-//! A store with faults, and a cluster that is only its metadata and what its leaders upload.
+//! Test fixtures: an object store with injectable faults, and a cluster model that consists only of metadata
+//! and the objects that its leaders upload.
 
 use bytes::Bytes;
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -24,13 +25,13 @@ pub(crate) const DELAY: Duration = Duration::from_millis(DELAY_MS as u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
-    /// Listings miss names that contain this.
+    /// Listings omit the objects whose names contain this substring.
     pub(crate) unlisted: Option<&'static str>,
-    /// A conditional PUT takes effect, and reports a failure.
+    /// Whether a conditional PUT takes effect but returns an error, as if its response were lost.
     pub(crate) loses_answers: bool,
-    /// The store refuses to delete names that contain this.
+    /// The store rejects the deletion of objects whose names contain this substring.
     pub(crate) locked: Option<String>,
-    /// Another client writes this object when the first DELETE comes.
+    /// The name and body of an object that another client writes just before the store handles the next DELETE.
     pub(crate) written_meanwhile: Option<(String, Bytes)>,
 }
 
@@ -83,7 +84,7 @@ impl Store for FaultyStore {
         self.objects.delete(name)
     }
 
-    /// Its pages are short, so that every caller has to ask for the next.
+    /// Returns at most seven names per page, so that every caller must handle pagination.
     fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
         let unlisted = self.faults.lock().unlisted;
         let page = finish(self.objects.list(prefix, after)).unwrap().into_iter();
@@ -92,17 +93,19 @@ impl Store for FaultyStore {
     }
 }
 
-/// The only partition of a topic.
+/// Returns the id of the only partition of the test topic with the number `topic`.
 pub(crate) const fn partition(topic: u8) -> TopicPartition {
     TopicPartition { topic_id: TopicId([topic; 16]), partition: PartitionIndex(0) }
 }
 
-/// Objects that are in the store, and a pointer that is not proposed yet.
+/// An upload whose objects are in the store, but whose manifest pointer has not been proposed to the controller
+/// yet.
 pub(crate) struct Upload {
     pub(crate) partition: TopicPartition,
     pub(crate) pointer: Pointer,
 }
 
+/// A model of a cluster: its metadata, its clock and its object store, without any brokers.
 pub(crate) struct Cluster {
     pub(crate) store: Arc<FaultyStore>,
     pub(crate) image: MetadataImage,
@@ -112,7 +115,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A new cluster that has not claimed the store. All have the same id.
+    /// Creates a cluster that uses `store` but does not own it yet. All test clusters have the same cluster id,
+    /// and differ only in `mark`.
     pub(crate) fn beside(store: &Arc<FaultyStore>, mark: u64) -> Self {
         let image = MetadataImage::default().replayed(&[
             Record::Cluster { id: "east".to_owned() },
@@ -122,7 +126,7 @@ impl Cluster {
         Self { store: store.clone(), image, generation: 0, now: Timestamp(50 * DELAY_MS), objects: 0 }
     }
 
-    /// The first cluster of a new store.
+    /// Creates an empty store and a cluster that owns it in generation 0.
     pub(crate) fn first() -> Self {
         let mut cluster = Self::beside(&Arc::default(), 1);
         cluster.claim(0);
@@ -135,7 +139,7 @@ impl Cluster {
 
     pub(crate) fn claim(&mut self, generation: u32) {
         let standing = finish(claim::claim(&*self.store, generation, &self.owner(), self.now)).unwrap();
-        self.generation = standing.generation().expect("nobody was first");
+        self.generation = standing.generation().expect("no other cluster owns this generation");
     }
 
     pub(crate) fn wait(&mut self, ms: i64) {
@@ -157,7 +161,8 @@ impl Cluster {
         self.image.replay(&Record::PartitionChange { partition: partition(topic), state });
     }
 
-    /// Uploads a piece and a list. With `expires`, the list keeps none of the pieces before.
+    /// Writes a chunk and a manifest to the store without proposing the pointer. If `expire_older` is set, the
+    /// manifest drops all earlier chunks.
     pub(crate) fn put(&mut self, topic: u8, expires: bool) -> Upload {
         let partition = partition(topic);
         let before = self.image.pointer(partition).copied().unwrap_or(Pointer::NONE);
@@ -199,7 +204,8 @@ impl Cluster {
         Upload { partition, pointer: list.pointer(id, PointerKind::Tiered, Offset::ZERO, self.now) }
     }
 
-    /// Commits a pointer if the controller would.
+    /// Commits the upload's manifest pointer if its leader epoch and version are current, as the controller
+    /// does. Otherwise does nothing.
     pub(crate) fn propose(&mut self, Upload { partition, pointer }: Upload) {
         let epoch = self.image.partition(partition).map(|state| state.leader_epoch);
         let version = self.image.pointer(partition).map_or(0, |before| before.version);
@@ -225,13 +231,14 @@ impl Cluster {
         finish(backup::load(&*self.store, name)).unwrap().image
     }
 
-    /// The first step of `restore --topic`.
+    /// Writes a hold object that protects the topic from garbage collection. This is the first step of
+    /// `restore --topic`.
     pub(crate) fn hold(&self, topic: u8) {
         let hold = Hold { generation: self.generation, metadata_offset: self.image.offset(), time: self.now };
         self.store.write(&hold.name(partition(topic).topic_id), Bytes::new());
     }
 
-    /// The controller's step of a restore.
+    /// Recreates the topic in the metadata from `backup`, as the controller does in a restore.
     pub(crate) fn bring_back(&mut self, topic: u8, backup: &MetadataImage) {
         let partition = partition(topic);
         let mut state = backup.partition(partition).unwrap().clone();
@@ -250,7 +257,7 @@ impl Cluster {
         finish(garbage::collect(&*self.store, sweep))
     }
 
-    /// Writes a backup, and sweeps when that is old enough.
+    /// Writes a metadata backup, advances the clock by the deletion delay, and runs garbage collection.
     pub(crate) fn sweep_later(&mut self) -> Collected {
         self.back_up();
         self.wait(DELAY_MS);
@@ -258,10 +265,11 @@ impl Cluster {
     }
 
     fn read(&self, name: ObjectName) -> Bytes {
-        finish(self.store.get(&name.to_string(), None)).expect("what a pointer names is there")
+        finish(self.store.get(&name.to_string(), None)).expect("every object that a pointer references exists")
     }
 
-    /// All objects that these metadata name. Panics if one is missing.
+    /// Returns the names of all objects that the manifest pointers in `image` reference. Panics if such an
+    /// object is missing.
     pub(crate) fn named(&self, image: &MetadataImage) -> SortedSet<String> {
         let mut names = SortedSet::new();
         for (partition, pointer) in image.pointers() {
@@ -279,7 +287,8 @@ impl Cluster {
         names
     }
 
-    /// The present metadata and every backup in the store have all their objects.
+    /// Asserts that the store contains every object that the current metadata or any metadata backup
+    /// references.
     pub(crate) fn assert_whole(&self) {
         self.named(&self.image);
         for name in self.backups() {
@@ -287,7 +296,7 @@ impl Cluster {
         }
     }
 
-    /// The store has what the present metadata name, and no other object of a topic.
+    /// Asserts that the topic objects in the store are exactly the objects that the current metadata reference.
     pub(crate) fn assert_clean(&self) {
         assert_eq!(self.store.names(TOPICS), self.named(&self.image));
     }

@@ -1,4 +1,4 @@
-//! Stories of a replica and its uploader. The simulators add faults and other replicas.
+//! Scenario tests of a replica and its uploader. The simulators cover injected faults and multiple replicas.
 
 mod rig;
 
@@ -22,7 +22,7 @@ fn offsets(range: std::ops::Range<i64>) -> Vec<i64> {
     range.collect()
 }
 
-/// A leader that has uploaded ten records, of which the last two are still on its disk.
+/// Returns a leader that has uploaded ten records, of which only the last two remain on its local disk.
 fn with_ten_records() -> Rig {
     let mut rig = Rig::leader(tiered());
     rig.fill(10);
@@ -74,7 +74,7 @@ fn few_records_wait_for_the_interval_and_a_full_piece_does_not() {
     let requests = rig.requests;
     rig.pass(3_600);
     rig.run();
-    assert_eq!(rig.requests, requests, "a quiet partition costs no request");
+    assert_eq!(rig.requests, requests, "an idle partition sends no requests to the store");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn an_open_transaction_holds_the_upload_back_and_its_pieces_say_that_it_was_abor
     let mut rig = Rig::leader(tiered());
     rig.fill(2);
     (0..4).for_each(|sequence| drop(rig.produce(transactional(7, sequence))));
-    assert_eq!(rig.run().after_bytes, Some(2 * batch_bytes() as u64), "not a turn for every batch");
+    assert_eq!(rig.run().after_bytes, Some(2 * batch_bytes() as u64), "the uploader must not run after every batch");
     assert_eq!(rig.pointer().end, Offset(2));
 
     rig.produce(marker(7, Marker::Abort));
@@ -228,7 +228,7 @@ fn delete_records_waits_for_the_pointer_but_not_for_the_store() {
     assert_eq!(rig.uploaded(), offsets(2..10));
     rig.input(Input::DeleteRecords { token: Token(1), before: Offset(4) });
     rig.run();
-    assert_eq!(rig.uploaded(), offsets(4..10), "a piece goes with its last record");
+    assert_eq!(rig.uploaded(), offsets(4..10), "a chunk is dropped when its last record is deleted");
     rig.fill(1);
     rig.input(Input::DeleteRecords { token: Token(1), before: Offset(11) });
     rig.fill(1);
@@ -283,7 +283,7 @@ fn leaving_the_tier_starts_the_log_on_the_disk() {
     let mut rig = with_ten_records();
     rig.rules = Rules { uploads: false, keeps_objects: false, ..saved() };
     rig.run();
-    assert_eq!(rig.places(), (0, 8, 10), "without leave nothing is deleted");
+    assert_eq!(rig.places(), (0, 8, 10), "nothing is deleted until the settings allow it");
     rig.rules.leaves_tier = true;
     rig.run();
     assert_eq!((rig.places(), rig.pointer().has_records()), ((8, 8, 8), false));
@@ -301,6 +301,7 @@ fn a_backup_keeps_the_disk_whole_until_it_becomes_a_tier() {
     assert_eq!((rig.places(), rig.pointer().list), ((0, 8, 10), list), "nothing is uploaded again");
 }
 
+/// Simulates a compaction that retains only the batches with the given base offsets.
 fn clean(rig: &mut Rig, kept: &[i64]) {
     rig.log.batches.retain(|batch| kept.contains(&batch.header.base_offset.0));
     rig.log.cleanings += 1;
@@ -348,7 +349,7 @@ fn a_compacted_log_is_uploaded_anew_when_the_cleaner_was_faster() {
     }
     clean(&mut rig, &[2, 3, 5, 6, 7]);
     rig.run();
-    assert_eq!(rig.uploaded(), offsets(0..4), "a cleaning in the middle voids the upload");
+    assert_eq!(rig.uploaded(), offsets(0..4), "a compaction during the upload invalidates the upload");
     rig.pass(2);
     rig.run();
     assert_eq!(rig.uploaded(), [2, 3, 5, 6, 7]);
@@ -444,7 +445,7 @@ fn a_request_uploads_at_once_and_gives_up_cold_records_only_if_it_says_so() {
 #[test]
 fn a_log_with_a_hole_does_not_replace_a_backup_that_has_those_records() {
     use crate::upload::{Request, Shortfall};
-    // The damage is known before the request, or shows while the log is read.
+    // The damage is detected either before the uploader handles the request or while it reads the log.
     for steps_before_damage in 0..2 {
         let mut rig = Rig::leader(saved());
         rig.fill(20);
@@ -468,7 +469,7 @@ fn a_backup_outlives_a_log_whose_files_are_gone() {
     rig.fill(10);
     rig.run();
     let before = rig.pointer();
-    // Such a log keeps its end, and knows nothing of the epochs before it.
+    // A log that has lost its files keeps its end offset, but not the leader epochs before that offset.
     let mut hollow = rig.beside(MemoryLog::default());
     hollow.input(Input::Pointer(Pointer::empty(before.version, PointerKind::Saved, Offset::ZERO)));
     hollow.elect(5);

@@ -1,4 +1,5 @@
-//! One replica with a log in memory, whose uploader is run to its next rest. A test plays the controller.
+//! A test harness with one replica, an in-memory log and the replica's uploader. The harness runs the uploader
+//! until it is idle, and also acts as the controller.
 
 use crate::list::{Entry, List, Page};
 use crate::memory::{MemoryStore, finish};
@@ -28,15 +29,16 @@ pub(super) const PARTITION: TopicPartition =
     TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
 const BROKER: BrokerId = BrokerId(1);
 
-/// Each segment has so many offsets.
+/// The number of offsets in each segment of a `MemoryLog`.
 const SEGMENT_OFFSETS: i64 = 4;
 
-/// The size of each batch of [`record`].
+/// Returns the size in bytes of a batch that [`single_record_batch`] builds.
 pub(super) fn batch_bytes() -> usize {
     record(None).bytes().len()
 }
 
-/// A batch of one record; with a producer id and a sequence if it is idempotent.
+/// Builds a batch with one record. The batch is idempotent if `producer` supplies a producer id and a sequence
+/// number.
 pub(super) fn record(producer: Option<(i64, i32)>) -> ValidBatch {
     fill(producer.map_or(Builder::new(Codec::None), |(id, sequence)| idempotent(id, sequence)))
 }
@@ -59,7 +61,8 @@ fn fill(mut builder: Builder) -> ValidBatch {
     builder.build()
 }
 
-/// Pieces of two batches, pages of two entries, and a disk that keeps the active segment only.
+/// Returns upload settings for a tiered topic, with two batches per chunk and two entries per manifest page.
+/// Local retention keeps only the active segment.
 pub(super) fn tiered() -> Rules {
     Rules {
         tiers: true,
@@ -78,6 +81,8 @@ pub(super) fn tiered() -> Rules {
     }
 }
 
+/// Returns upload settings for a topic that is backed up but not tiered, so all its segments stay on the local
+/// disk.
 pub(super) fn saved() -> Rules {
     Rules { tiers: false, local_retention: None, ..tiered() }
 }
@@ -142,14 +147,14 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    /// The leader of a new partition.
+    /// Creates a harness whose replica leads a new, empty partition.
     pub(super) fn leader(rules: Rules) -> Self {
         let mut rig = Self::open(rules, Arc::default(), MemoryLog::default(), Pointer::NONE);
         rig.elect(0);
         rig
     }
 
-    /// A process that opens a log, as a node does.
+    /// Creates a harness by recovering a replica from `log`, as a node does at startup.
     fn open(rules: Rules, store: Arc<MemoryStore>, log: MemoryLog, pointer: Pointer) -> Self {
         let mut recovery = Recovery::from_log_start(log.start);
         log.batches.iter().for_each(|batch| recovery.observe(&batch.header, batch.content).unwrap());
@@ -174,7 +179,8 @@ impl Rig {
         rig
     }
 
-    /// Another replica of the same partition, with this log.
+    /// Creates another replica of the same partition from `log`. The new replica shares the object store and
+    /// starts with the current manifest pointer.
     pub(super) fn beside(&self, log: MemoryLog) -> Self {
         Self::open(self.rules.clone(), self.store.clone(), log, self.pointer())
     }
@@ -183,7 +189,8 @@ impl Rig {
         *self.replica.pointer()
     }
 
-    /// The start of the whole log, the start of the disk, and the end of the store.
+    /// Returns the log start offset, the first offset on the local disk, and the end offset of the uploaded
+    /// records.
     pub(super) fn places(&self) -> (i64, i64, i64) {
         (self.replica.log_start().0, self.replica.local_start().0, self.pointer().end.0)
     }
@@ -210,7 +217,7 @@ impl Rig {
 
     pub(super) fn produce(&mut self, batch: ValidBatch) -> Reply {
         self.input(Input::Produce { token: Token(1), batch, acks: Acks::All, leader_epoch: None });
-        self.replies.pop().expect("the only replica in sync answers at once")
+        self.replies.pop().expect("the only in-sync replica replies immediately")
     }
 
     pub(super) fn fill(&mut self, records: usize) {
@@ -255,17 +262,17 @@ impl Rig {
         }
     }
 
-    /// Runs the uploader until it rests.
+    /// Runs the uploader's tasks until the uploader is idle, and returns the conditions for its next run.
     pub(super) fn run(&mut self) -> Rest {
         for _ in 0..1_000_000 {
             if let Some(rest) = self.step() {
                 return rest;
             }
         }
-        panic!("the uploader never rests");
+        panic!("the uploader never becomes idle");
     }
 
-    /// Carries out one task.
+    /// Executes the uploader's next task. Returns `Some` if the uploader is idle instead.
     pub(super) fn step(&mut self) -> Option<Rest> {
         let local = Local {
             replica: &self.replica,
@@ -330,7 +337,8 @@ impl Rig {
         List::decode(&self.object(ObjectName::list(PARTITION, pointer.list.unwrap())), &pointer).unwrap()
     }
 
-    /// The footers of all pieces that the pointer leads to, each with the base offsets of its batches.
+    /// Returns the footer of each chunk that is reachable from the manifest pointer, with the base offsets of
+    /// the chunk's batches.
     pub(super) fn pieces(&self) -> Vec<(Footer, Vec<i64>)> {
         self.list().entries.iter().flat_map(|entry| self.pieces_of(entry)).collect()
     }
@@ -349,7 +357,7 @@ impl Rig {
         vec![(footer, batches.map(|(header, _)| header.base_offset.0).collect())]
     }
 
-    /// The base offsets of all batches in the store.
+    /// Returns the base offsets of all uploaded batches that are reachable from the manifest pointer.
     pub(super) fn uploaded(&self) -> Vec<i64> {
         self.pieces().into_iter().flat_map(|(_, offsets)| offsets).collect()
     }
