@@ -1,7 +1,8 @@
-//! Answers that are due at some time: a request of an administrator says how long it may take (`timeout_ms`).
+//! Deadlines for administrative requests, which carry their own timeout (`timeout_ms`).
 //!
-//! Whoever comes first gives the answer: the controller with what it did, or the clock with REQUEST_TIMED_OUT. What was not
-//! begun by then is not done any more; what was begun is finished, and nobody knows how far it came.
+//! The controller and a timer race to respond: the controller with its result, the timer with
+//! REQUEST_TIMED_OUT. An operation that has not started by the deadline is skipped. An operation that has
+//! started runs to completion, but the client does not learn its outcome.
 
 use super::refusal::RequestRefusal;
 use super::responder::Responder;
@@ -12,10 +13,12 @@ use highwater_core::time::Instant;
 use highwater_protocol::{Reader, RequestBody};
 use std::time::Duration;
 
-/// How long the active controller is waited for with a question. The client's other requests wait behind it.
+/// How long a read-only query (DescribeQuorum) waits for the active controller. The timeout is short because
+/// the query blocks the client's later requests.
 const QUESTION_MAX: Duration = Duration::from_secs(2);
 
-/// What a request says of its time; `None` if it says nothing, or no time at all, as clients do that leave it to the broker.
+/// Returns the timeout that a request specifies. Returns `None` if the request has no timeout or a non-positive
+/// one, which clients send to leave the choice to the broker.
 pub(super) fn limit(request: &RequestBody) -> Option<Duration> {
     let ms = match request {
         RequestBody::CreateTopics(request) => request.timeout_ms,
@@ -25,18 +28,19 @@ pub(super) fn limit(request: &RequestBody) -> Option<Duration> {
         RequestBody::AlterPartitionReassignments(request) => request.timeout_ms,
         RequestBody::UpdateFeatures(request) => request.timeout_ms,
         RequestBody::AddRaftVoter(request) => request.timeout_ms,
-        // A question: whoever asks how the controllers are wants to hear soon that there is none.
+        // A caller that queries the quorum's state should learn quickly that there is no active controller.
         RequestBody::DescribeQuorum(_) => return Some(QUESTION_MAX),
         _ => return None,
     };
     u64::try_from(ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis)
 }
 
-/// An answer that has not been given.
+/// A [`Responder`] that a request handler shares with a timer. The timer responds with REQUEST_TIMED_OUT unless
+/// the handler responds before the deadline.
 #[derive(Debug)]
 pub(super) struct Due {
     responder: Mutex<Option<Responder>>,
-    /// The request, for what its refusal names.
+    /// The encoded request. The timeout response needs it to list the topics or other resources of the request.
     body: Bytes,
     at: Instant,
 }
@@ -46,12 +50,12 @@ impl Due {
         Self { responder: Mutex::new(Some(responder)), body, at }
     }
 
-    /// When its time is over.
+    /// Returns the instant at which the request times out.
     pub(super) const fn at(&self) -> Instant {
         self.at
     }
 
-    /// The right to answer, for the first who wants it.
+    /// Takes the responder. Only the first caller receives it, so the request gets exactly one response.
     pub(super) fn take(&self) -> Option<Responder> {
         self.responder.lock().take()
     }
@@ -60,7 +64,7 @@ impl Due {
         self.responder.lock().as_ref().map(look)
     }
 
-    /// Says that the time is over, if nothing else was said.
+    /// Responds with REQUEST_TIMED_OUT, unless a response was already sent.
     pub(super) fn give_up(&self) {
         if let Some(responder) = self.take() {
             let why = "this was not done within the time that the request allows (timeout_ms), and may still be done: check \
@@ -76,7 +80,8 @@ impl Timed for Due {
     }
 }
 
-/// Reads a request again, which was read once.
+/// Decodes a request body a second time, with the API key and version in `header`. Returns `None` if decoding
+/// fails.
 pub(super) fn read(body: &Bytes, header: highwater_protocol::ResponseHeader) -> Option<RequestBody> {
     RequestBody::decode(&mut Reader::new(body), header.key, header.version).ok()
 }

@@ -1,15 +1,19 @@
-//! Requests that only the active controller can carry out, sent there as the client wrote them.
+//! Forwards requests that only the active controller can execute, exactly as the client encoded them.
 //!
 //! ```text
-//!  client ─▶ this node ──Forward{header; body as it came}──▶ active controller: the same handler
-//!         ◀─ this node ◀──ForwardReply{offset; answer}──────
+//!  client ─▶ this node ──Forward{header; unchanged body}──▶ active controller: the same handler
+//!         ◀─ this node ◀──ForwardReply{offset; response}───
 //! ```
 //!
-//! Not a proxy for anything else: produce, fetch and groups are refused with the leader's name, as Kafka does. A request
-//! waits here until a controller is known and has answered; it is sent again when the controller changes or its
-//! connection breaks, as an admin client would do, and given up when the time of the request is over (`due`, `refusal`).
-//! An answer is passed on once this node has applied the metadata that it speaks of, so that the client's next question
-//! here sees them.
+//! Only administrative requests are forwarded. As in Kafka, produce, fetch and group requests are rejected, and
+//! the client is pointed to the leader.
+//!
+//! A request stays pending in the [`Forwarder`] until an active controller is known and has replied. Like an
+//! admin client, the forwarder resends the request when the controller changes or the connection to it breaks.
+//! The request fails when its timeout expires (see the modules `deadline` and `rejection`).
+//!
+//! The forwarder sends the response to the client only after this node has applied the metadata that the
+//! response reflects, so that the client's next request to this node sees the change.
 
 mod due;
 mod refusal;
@@ -39,60 +43,65 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The version of both messages that is written and read.
+/// The frame version of both `ForwardRequest` and `ForwardReply`. Frames of other versions are dropped.
 const VERSION: u8 = 0;
-/// The most requests that wait for a controller; each connection has a bound of its own as well.
+/// The maximum number of requests that may wait for the active controller. Each connection also has its own
+/// limit.
 const WAITING_MAX: usize = 10_000;
-/// How long to wait before a controller is tried that could not be reached.
+/// The delay before a request is resent to a controller that was unreachable or no longer active.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
-/// How often a request whose controller takes long looks whether that still leads.
+/// How often a request that awaits a slow controller checks whether that controller is still active.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a controller may take before it is asked again: its answer may be lost.
+/// How long the forwarder waits for the controller's reply before it assumes a loss and resends the request.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long an answer waits for the metadata that it speaks of.
+/// The maximum time for which a response is deferred until this node has applied the metadata that the response
+/// reflects.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// What stands before the body of a forwarded request. Fields are only added at the end.
+/// The header of a frame that forwards a client's request; the payload is the request body. For compatibility,
+/// add fields only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ForwardRequest {
-    /// Named by the reply.
+    /// The id that the controller echoes in its `ForwardReply`.
     correlation: u64,
     api_key: i16,
     api_version: i16,
-    /// The client's own number.
+    /// The correlation id from the client's request header.
     client_correlation: i32,
     client_id: Option<String>,
-    /// The listener by which the client came: addresses in the answer are of the same one.
+    /// The name of the listener to which the client connected. Addresses in the response refer to the same
+    /// listener.
     listener: String,
-    /// Where the client is.
+    /// The client's IP address.
     client_address: IpAddr,
-    /// Who the client is; everybody is `User:ANONYMOUS` without authentication.
+    /// The client's principal, which is `User:ANONYMOUS` without authentication.
     principal: String,
 }
 
-/// What stands before a forwarded request's answer.
+/// The header of the frame in which the controller replies to a forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ForwardReply {
     correlation: u64,
     outcome: ForwardResult,
 }
 
+/// The outcome of a forwarded request, as reported by the node that received it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum ForwardResult {
-    /// The payload is the answer, from its header on.
+    /// The request was handled. The frame's payload is the encoded response, starting with the response header.
     Answer {
-        /// For how long the client's connection is muted (KIP-219).
+        /// How long the client's connection must be muted (KIP-219).
         throttle_ms: u32,
-        /// The metadata below this offset are what it speaks of.
+        /// The response reflects the metadata below this offset.
         offset: Offset,
     },
-    /// The one asked is not the active controller.
+    /// The receiving node is not the active controller.
     NotController,
-    /// The client's connection is to be closed.
+    /// The request was rejected without a response, so the client's connection must be closed.
     Refused { why: String },
 }
 
-/// Whether a request goes to the active controller before anything else is done with it.
+/// Whether requests of this API are forwarded to the active controller before any local processing.
 pub(crate) const fn is_for_controller(key: ApiKey) -> bool {
     matches!(
         key,
@@ -118,43 +127,46 @@ pub(crate) const fn is_for_controller(key: ApiKey) -> bool {
     )
 }
 
-/// The key under which a [`Responder`] keeps a request.
+/// Returns the [`ApiKey`] under which a [`Responder`] tracks a request, or `None` for an unknown API.
 ///
-/// Restore and Mirror are our own requests and have no [`ApiKey`], so they borrow that of Envelope. No body is ever read or written
-/// under that key: their handlers make their own frames, and a refusal for lack of a controller closes the connection.
+/// Restore and Mirror are Highwater's own APIs and have no [`ApiKey`], so they borrow the key of Envelope. No
+/// body is ever decoded or encoded under that key: their handlers build their own frames, and if no controller
+/// is available, the connection is closed.
 pub(crate) fn key_of(api_key: i16) -> Option<ApiKey> {
     let is_ours = [RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key);
     if is_ours { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
 }
 
-/// A request as it came.
+/// A client's request with its header parsed and its body still encoded.
 #[derive(Clone, Debug)]
 pub struct Raw {
     pub header: RequestHeader,
-    /// What follows the header.
+    /// The encoded request body, without the header.
     pub body: Bytes,
 }
 
-/// Carries out requests that other nodes have forwarded, as if their clients were connected here.
+/// Executes requests that were forwarded to this node, as if their clients were connected to it directly.
 pub trait Serve: Send + Sync {
-    /// Carries one out. `principal` is who the client is to the node that it is connected to.
+    /// Executes one forwarded request. `principal` is the identity with which the client authenticated at the
+    /// forwarding node.
     fn serve(self: Arc<Self>, conn: ConnInfo, principal: &str, request: &Raw, responder: Responder);
 }
 
-/// A request that waits for the active controller.
+/// A client's request that awaits the reply of the active controller.
 struct Waiting {
     responder: Responder,
     message: ForwardRequest,
     body: Bytes,
-    /// Whom it was sent to, if it was.
+    /// The controller to which the request was sent, or `None` if the request is not in flight.
     asked: Option<BrokerId>,
     next_at: Instant,
     gives_up_at: Instant,
-    /// The time that the request allows a controller that was asked.
+    /// When the request's own timeout expires. `expires_at` is extended up to this instant while the controller
+    /// that received the request stays active.
     ends_at: Instant,
 }
 
-/// An answer that waits for the metadata it speaks of.
+/// A response from the controller that is deferred until this node has applied the metadata below `offset`.
 struct Answered {
     responder: Responder,
     answer: Bytes,
@@ -163,20 +175,21 @@ struct Answered {
     until: Instant,
 }
 
+/// The mutable state of a [`Forwarder`], protected by its lock.
 struct State {
     waiting: OpenQuestions<Waiting>,
     answered: Vec<Answered>,
     alarm: Alarm,
 }
 
-/// The requests of a node's clients that are with the active controller, and those of other nodes' clients that are
-/// here because this node is it.
+/// Forwards the administrative requests of this node's clients to the active controller. On the active
+/// controller, it also executes the requests that other nodes forward.
 pub struct Forwarder {
     me: Weak<Self>,
     shell: Arc<Shell>,
     view: Arc<View>,
     controller: Arc<ControllerCell>,
-    /// Below which offset the metadata are carried out.
+    /// The offset below which this node has applied the metadata.
     applied: watch::Receiver<Offset>,
     server: Weak<dyn Serve>,
     cell: CellLock<State>,
@@ -189,12 +202,14 @@ impl fmt::Debug for Forwarder {
 }
 
 impl Forwarder {
-    /// How many requests wait for the active controller, or for the metadata that its answer speaks of (O43).
+    /// Returns the number of requests that wait for the active controller, or for the metadata that their
+    /// response reflects (O43).
     pub fn waiting(&self) -> usize {
         self.cell.lock().map_or(0, |state| state.waiting.count() + state.answered.len())
     }
 
-    /// Nothing is under way. Requests are numbered from what follows from `seed`.
+    /// Creates a forwarder and registers its frame handlers. `seed` determines the correlation ids of forwarded
+    /// requests.
     pub fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
@@ -223,7 +238,7 @@ impl Forwarder {
         forwarder
     }
 
-    /// Sends a client's request to the active controller, now or once one is known.
+    /// Sends a client's request to the active controller, immediately or as soon as a controller is known.
     pub(crate) fn forward(&self, conn: &ConnInfo, principal: &str, raw: &Raw, responder: Responder) {
         let now = self.now();
         let limit = self.time_limit(due::read(&raw.body, responder.header()).as_ref());
@@ -243,7 +258,7 @@ impl Forwarder {
             body: raw.body.clone(),
             asked: None,
             next_at: now,
-            // Nobody waits longer for a controller to come than the broker's own settings say.
+            // The wait for a controller to become available never exceeds the broker's `request.timeout.ms`.
             gives_up_at: now + limit.min(self.time_limit(None)),
             ends_at: now + limit,
         };
@@ -260,7 +275,8 @@ impl Forwarder {
         self.turn();
     }
 
-    /// How long an administrative request may take: what it says itself, or else `request.timeout.ms`.
+    /// Returns the timeout of an administrative request: the timeout in the request, or `request.timeout.ms` if
+    /// it has none.
     pub(crate) fn time_limit(&self, request: Option<&RequestBody>) -> Duration {
         let usual = || u64::try_from(self.view.broker_config().request_timeout_ms).unwrap_or(0);
         request.and_then(due::limit).unwrap_or_else(|| Duration::from_millis(usual()))
@@ -270,7 +286,8 @@ impl Forwarder {
         self.shell.clock.mono()
     }
 
-    /// Another node may be the active controller now.
+    /// Handles a possible change of the active controller: resends the requests that were not sent to the
+    /// current controller.
     pub(crate) fn controller_changed(&self) {
         let controller = self.controller.active_controller();
         let now = self.now();
@@ -282,9 +299,10 @@ impl Forwarder {
         self.turn();
     }
 
-    /// More of the metadata may be carried out: passes on the answers that waited for it.
+    /// Sends the deferred responses whose metadata this node has applied by now, or whose wait has timed out.
     pub(crate) fn applied(&self) {
-        // Not the image's: that is published before replicas are opened and have their roles.
+        // The image's offset would be too early: the image is published before replicas are opened and assume
+        // their roles.
         let offset = *self.applied.borrow();
         let now = self.now();
         let Ok(mut state) = self.cell.lock() else { return };
@@ -296,7 +314,8 @@ impl Forwarder {
         }
     }
 
-    /// Sends what is due, gives up what is overdue.
+    /// Sends the pending requests that are due, or executes them if this node is the active controller. Fails
+    /// expired requests.
     fn turn(&self) {
         let now = self.now();
         let (view, controller) = (&self.view, &self.controller);
@@ -304,7 +323,7 @@ impl Forwarder {
         let mut sends = Vec::new();
         let Ok(mut state) = self.cell.lock() else { return };
         let is_over = |waiting: &mut Waiting| {
-            // A controller that was asked and still leads may take the time that the request allows.
+            // A controller that received the request and is still active may use the request's full timeout.
             if active.is_some() && waiting.asked == active {
                 waiting.gives_up_at = waiting.gives_up_at.max(waiting.ends_at.min(now + LOOK_INTERVAL));
             }
@@ -360,7 +379,7 @@ impl Forwarder {
             }
             return;
         }
-        // An answer to a request that was answered already, or given up, finds nobody.
+        // Ignore a reply to a request that has already completed or timed out.
         let Some(waiting) = state.waiting.close(reply.correlation) else { return };
         let responder = waiting.responder;
         match reply.outcome {
@@ -397,7 +416,7 @@ impl Forwarder {
         }
     }
 
-    /// Carries out a request as if its client were connected here.
+    /// Executes a forwarded request on this node, as if its client were connected directly.
     fn serve(&self, request: &ForwardRequest, body: &Bytes, responder: Responder) {
         let Some(server) = self.server.upgrade() else {
             return responder.refuse("the node stops");
@@ -419,11 +438,11 @@ impl Forwarder {
 
 impl Waiting {
     fn frame(&self) -> Frame {
-        let header = postcard::to_allocvec(&self.message).expect("nothing that postcard cannot write");
+        let header = postcard::to_allocvec(&self.message).expect("postcard can encode the header");
         Frame::with_payload(FrameKind::Forward, VERSION, header, vec![self.body.clone()])
     }
 
-    /// Nobody has answered in time.
+    /// Fails the request because no controller replied in time.
     fn give_up(self) {
         let why = match self.asked {
             Some(controller) => format!(
@@ -442,7 +461,7 @@ impl Waiting {
     }
 }
 
-/// Where the answer to another node's client goes.
+/// Sends the reply to a forwarded request back to the node that forwarded it.
 #[derive(Debug)]
 pub(super) struct PeerAnswer {
     shell: Arc<Shell>,
@@ -468,9 +487,9 @@ impl PeerAnswer {
 
     fn say(&self, outcome: ForwardResult, payload: Vec<Bytes>) {
         let reply = ForwardReply { correlation: self.correlation, outcome };
-        let header = postcard::to_allocvec(&reply).expect("nothing that postcard cannot write");
+        let header = postcard::to_allocvec(&reply).expect("postcard can encode the header");
         let frame = Frame::with_payload(FrameKind::ForwardReply, VERSION, header, payload);
-        // Whoever is not reached asks again.
+        // If the reply is lost, the forwarding node resends the request.
         let _ = self.shell.peers.send(self.to, Class::Bulk, frame);
     }
 }
@@ -479,7 +498,7 @@ impl FrameHandler for Forwarder {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         let is_known = frame.version == VERSION;
         let unreadable =
-            || tracing::warn!(from = from.id.0, "a forwarded request cannot be read; it is dropped");
+            || tracing::warn!(from = from.id.0, "dropping a forwarded request or reply that cannot be decoded");
         if frame.kind == FrameKind::Forward {
             match postcard::take_from_bytes::<ForwardRequest>(&frame.header) {
                 Ok((request, _)) if is_known => {

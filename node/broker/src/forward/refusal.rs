@@ -1,21 +1,24 @@
-//! One and the same refusal for everything that an administrative request names, in the fields that its client reads. A closed
-//! connection would have clients ask again at once, and show no reason.
+//! Builds error responses to administrative requests. The response repeats one error for every resource in the
+//! request, in the fields that clients read. Closing the connection instead would make clients retry
+//! immediately and would hide the reason.
 
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, RequestBody, ResponseBody};
 use std::cell::Cell;
 
-/// What is said, and of everything.
+/// An error code and message with which every resource in an administrative request is rejected.
 #[derive(Debug)]
 pub(crate) struct RequestRefusal {
     code: ErrorCode,
     why: String,
-    /// How often the reason was written. Who names a million things reads it no more often than this.
+    /// How many error messages the response has needed so far. Only the first `ERROR_MESSAGES_MAX` are written,
+    /// which bounds the response to a request with very many resources.
     said: Cell<usize>,
 }
 
-/// So many get the reason in words, and all others the code alone.
+/// The maximum number of entries in a response that carry the error message. Further entries carry only the
+/// error code.
 const SAID_MAX: usize = 1000;
 
 impl RequestRefusal {
@@ -23,22 +26,24 @@ impl RequestRefusal {
         Self { code, why: why.into(), said: Cell::new(0) }
     }
 
-    /// The time of a request is over.
+    /// Creates a rejection with the code REQUEST_TIMED_OUT.
     pub(crate) fn timed_out(why: &str) -> Self {
         Self::new(ErrorCode::RequestTimedOut, why)
     }
 
-    /// The reason in words.
+    /// Returns the error message.
     pub(crate) fn reason(&self) -> &str {
         &self.why
     }
 
+    /// Returns the error message for the next entry of the response, or `None` after `ERROR_MESSAGES_MAX`
+    /// entries.
     fn why(&self) -> Option<String> {
         let said = self.said.replace(self.said.get() + 1);
         (said < SAID_MAX).then(|| self.why.clone())
     }
 
-    /// The answer to an administrative request; `None` for others.
+    /// Builds the error response to an administrative request. Returns `None` for other requests.
     pub(crate) fn answer(&self, request: RequestBody) -> Option<ResponseBody> {
         macro_rules! refused {
             ($type:ident $(, $message:ident)?) => {{
@@ -173,7 +178,8 @@ impl RequestRefusal {
         AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
     }
 
-    /// Version 0 has an error for each partition only.
+    /// Builds the error response to ElectLeaders. Each partition repeats the error, because version 0 has no
+    /// top-level error code.
     fn elect_leaders(&self, request: ElectLeadersRequest) -> ElectLeadersResponse {
         let refused =
             |partition_id| PartitionResult { partition_id, error_code: self.code, error_message: self.why() };

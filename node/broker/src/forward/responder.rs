@@ -1,4 +1,5 @@
-//! Where one request's answer goes, and in which shape its client expects it.
+//! [`Responder`] delivers the response to one request, encoded in the version that the requester expects. The
+//! requester is a client, a forwarding node or this node itself.
 
 use super::PeerAnswer;
 use super::due::{self, Due};
@@ -17,46 +18,48 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The length in front of an encoded frame, which the connection writes itself.
+/// The size of the length prefix of an encoded frame. The connection writes the prefix itself.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
-/// The answer to one request, still to be given. Can be kept and used from anywhere; a connection that is gone
-/// ignores it.
+/// A handle for sending the response to one request. A handler may store it and respond later from any thread.
+/// If the connection has closed by then, the response is discarded.
 #[derive(Debug)]
 #[must_use = "a request without an answer blocks its connection"]
 pub struct Responder {
     target: Target,
     header: ResponseHeader,
-    /// Only while somebody has a quota of handler time.
+    /// Measures the handler's time for request quotas. `None` unless such a quota is configured.
     handler_time: Option<Arc<HandlerTime>>,
-    /// Only for the requests whose latency is a metric.
+    /// Measures the request's latency. `None` for requests without a latency metric.
     stopwatch: Option<Stopwatch>,
-    /// Only for a request that asks for a change, on the node that its client is connected to.
+    /// The pending audit log entry. Set only for a request that changes something, and only on the node to
+    /// which the client is connected.
     audit: Option<Box<audit::Pending>>,
 }
 
-/// Whom it reaches first.
+/// The immediate recipient of a response.
 #[derive(Debug)]
 enum Target {
-    /// The client, on its connection here.
+    /// A client that is connected to this node.
     Client { replies: ReplyQueue, slot: Slot },
-    /// The node that has forwarded the request.
+    /// The node that forwarded the request.
     Peer(Box<PeerAnswer>),
-    /// This node itself, which asks the controller for something.
+    /// This node itself, which sent an internal request to the controller.
     Node(Heard),
-    /// Whoever it is, as long as the request's time is not over.
+    /// Another responder, which is used only if the request has not timed out yet.
     Due(Arc<Due>),
 }
 
-/// Hears the answer to a request of the node itself, from the response header on.
+/// A callback that receives the encoded response, starting with the response header, to a request that this
+/// node made itself.
 pub(crate) struct Heard(Box<dyn FnOnce(Result<Bytes, Unheard>) + Send>);
 
-/// Why a request of the node itself has no answer.
+/// The reason why a request that this node sent to the controller on its own behalf got no response.
 #[derive(Debug)]
 pub(crate) enum Unheard {
-    /// The controller has changed: ask again.
+    /// The active controller has changed. The request can be retried.
     NotController,
-    /// Nobody could carry it out.
+    /// The request could not be executed, for the given reason.
     Refused(Cow<'static, str>),
 }
 
@@ -73,7 +76,7 @@ impl fmt::Debug for Heard {
 }
 
 impl Responder {
-    /// The answer to the request in `slot`.
+    /// Creates a responder for the client request in `slot` of a connection's reply queue.
     pub fn new(replies: &ReplyQueue, slot: Slot, header: ResponseHeader) -> Self {
         Self {
             target: Target::Client { replies: replies.clone(), slot },
@@ -84,7 +87,7 @@ impl Responder {
         }
     }
 
-    /// The answer to a request that another node has forwarded.
+    /// Creates a responder for a request that another node forwarded.
     pub(super) fn to_peer(answer: PeerAnswer, header: ResponseHeader) -> Self {
         Self {
             target: Target::Peer(Box::new(answer)),
@@ -95,15 +98,16 @@ impl Responder {
         }
     }
 
-    /// The answer to a request that the node itself makes.
+    /// Creates a responder for a request that this node makes itself. `callback` receives the response.
     pub(crate) fn to_node(heard: Heard, request: &RequestHeader) -> Self {
-        let key = ApiKey::from_code(request.api_key).expect("the node asks for what is declared");
+        let key = ApiKey::from_code(request.api_key).expect("internal requests use known API keys");
         let (version, correlation_id) = (request.api_version, request.correlation_id);
         let header = ResponseHeader { key, version, correlation_id };
         Self { target: Target::Node(heard), header, handler_time: None, stopwatch: None, audit: None }
     }
 
-    /// Whether the client is connected here: what is forwarded once is not forwarded again.
+    /// Whether the client is connected directly to this node. Only such requests are forwarded, so a request is
+    /// never forwarded twice.
     pub(crate) fn is_client(&self) -> bool {
         match &self.target {
             Target::Client { .. } => true,
@@ -112,7 +116,8 @@ impl Responder {
         }
     }
 
-    /// The same, but for REQUEST_TIMED_OUT if no answer to this request is given until then.
+    /// Wraps this responder so that it responds with REQUEST_TIMED_OUT unless another response is sent before
+    /// `deadline`.
     pub(crate) fn due_at(mut self, at: Instant, body: Bytes, timers: &Timers) -> Self {
         let (header, handler_time) = (self.header, self.handler_time.take());
         let due = Arc::new(Due::new(self, body, at));
@@ -121,7 +126,7 @@ impl Responder {
         Self { target: Target::Due(due), header, handler_time, stopwatch: None, audit: None }
     }
 
-    /// When nobody waits any more for what the request asks.
+    /// Returns the instant at which the request times out, or `None` if it has no deadline.
     pub(crate) fn due(&self) -> Option<Instant> {
         match &self.target {
             Target::Due(due) => Some(due.at()),
@@ -129,14 +134,15 @@ impl Responder {
         }
     }
 
-    /// Says that the time of the request is over.
+    /// Responds with REQUEST_TIMED_OUT now. Does nothing if the request has no deadline.
     pub(crate) fn give_up(self) {
         if let Target::Due(due) = self.target {
             due.give_up();
         }
     }
 
-    /// Answers the request in `body` with the same refusal for all that it names.
+    /// Responds to the request in `body` with the same error for each of its resources. Closes the connection
+    /// if the API has no such error response.
     pub(crate) fn refuse_all(self, body: &Bytes, refusal: &RequestRefusal) {
         let header = self.header;
         match due::read(body, header).and_then(|request| refusal.answer(request)) {
@@ -145,35 +151,36 @@ impl Responder {
         }
     }
 
-    /// The same, throttled by the time that its handler takes.
+    /// Attaches the measurement of handler time, by which request quotas throttle the response.
     pub(crate) fn timed(self, handler_time: Option<Arc<HandlerTime>>) -> Self {
         Self { handler_time, ..self }
     }
 
-    /// The same, measured until its answer leaves.
+    /// Attaches a stopwatch that measures the request's latency until the response is sent.
     pub(crate) fn measured(self, stopwatch: Option<Stopwatch>) -> Self {
         Self { stopwatch, ..self }
     }
 
-    /// The same, with a line in the audit log.
+    /// Attaches an audit log entry, which is written when the response is sent.
     pub(crate) fn audited(self, audit: Option<Box<audit::Pending>>) -> Self {
         Self { audit, ..self }
     }
 
-    /// What measures the request, if anything does.
+    /// Returns the stopwatch that measures the request's latency, if there is one.
     pub(crate) const fn stopwatch(&mut self) -> Option<&mut Stopwatch> {
         self.stopwatch.as_mut()
     }
 
-    /// Comes before the answer leaves, so that a client which has its answer finds the request in the metrics.
+    /// Records the request's latency. Runs before the response is sent, so that a client that has received its
+    /// response finds the request in the metrics.
     fn stop_measuring(&mut self) {
         if let Some(stopwatch) = self.stopwatch.take() {
             stopwatch.stop();
         }
     }
 
-    /// How long the client is to wait for the handler time that this request took. Asked once, by whoever sends a
-    /// frame that it encodes itself.
+    /// Returns how long the client must be throttled for the handler time that this request used. Call it only
+    /// once, and only when sending a frame that the caller encodes itself.
     pub(crate) fn handler_throttle(&self) -> Duration {
         self.handler_time.as_ref().map_or(Duration::ZERO, |time| time.throttle())
     }
@@ -183,17 +190,17 @@ impl Responder {
         self.handler_time.is_some()
     }
 
-    /// What stands before the answer.
+    /// Returns the header of the response.
     pub const fn header(&self) -> ResponseHeader {
         self.header
     }
 
-    /// The version in which the answer will be written.
+    /// Returns the API version in which the response will be encoded.
     pub const fn version(&self) -> i16 {
         self.header.version
     }
 
-    /// The client's connection, if the answer goes straight there.
+    /// Returns the reply queue of the client's connection, if the response goes directly to that queue.
     pub(crate) const fn connection(&self) -> Option<&ReplyQueue> {
         match &self.target {
             Target::Client { replies, .. } => Some(replies),
@@ -201,7 +208,8 @@ impl Responder {
         }
     }
 
-    /// Whether nobody waits for the answer any more.
+    /// Whether a response is no longer needed, because the client's connection has closed or the request has
+    /// timed out.
     pub fn is_closed(&self) -> bool {
         match &self.target {
             Target::Client { replies, .. } => replies.is_closed(),
@@ -210,12 +218,13 @@ impl Responder {
         }
     }
 
-    /// Answers.
+    /// Encodes and sends the response.
     pub fn send(self, body: &(impl Message + Clone)) {
         self.send_throttled(body, Duration::ZERO);
     }
 
-    /// Another node is the active controller by now.
+    /// Reports to the requester that this node is no longer the active controller. A directly connected client
+    /// is disconnected.
     pub(crate) fn not_controller(self) {
         match self.target {
             Target::Client { .. } => self.refuse(NotController.to_string()),
@@ -225,12 +234,14 @@ impl Responder {
         }
     }
 
-    /// Answers with what another node has encoded, from the response header on.
+    /// Sends an already encoded response, such as one from another node. `response` starts with the response
+    /// header.
     pub(super) fn send_whole(self, answer: Bytes, throttle: Duration) {
         self.send_parts(answer, Vec::new(), throttle);
     }
 
-    /// Answers at once and mutes the connection for `throttle` (KIP-219), which the body must carry itself.
+    /// Sends the response immediately and mutes the connection for `throttle` (KIP-219). The caller must also
+    /// set that throttle time in `body`.
     pub(crate) fn send_throttled(self, body: &(impl Message + Clone), throttle: Duration) {
         let by_time = self.handler_throttle();
         if by_time <= throttle {
@@ -243,18 +254,20 @@ impl Responder {
         self.send_frame(frame, by_time);
     }
 
-    /// Answers with a whole frame, its length first.
+    /// Sends an encoded frame that starts with its length prefix. If encoding failed, rejects the request
+    /// instead.
     pub(crate) fn send_frame(self, frame: Result<Bytes, EncodeError>, throttle: Duration) {
         match frame {
             Ok(frame) => {
                 self.send_whole(frame.slice(LENGTH_BYTES..), throttle);
             }
-            // Only a broken limit elsewhere can make an answer longer than its own length fields.
+            // A response can overflow its length fields only if a limit elsewhere is not enforced.
             Err(error) => self.refuse(error.to_string()),
         }
     }
 
-    /// Answers with `head` (response header and the body's beginning, without the length) and what follows it.
+    /// Sends a response that consists of `head` (the response header and the start of the body, without the
+    /// length prefix) followed by `parts`.
     pub(crate) fn send_parts(mut self, head: Bytes, parts: Vec<ReplyPart>, throttle: Duration) {
         self.stop_measuring();
         if let Some(audit) = self.audit.take() {
@@ -275,7 +288,7 @@ impl Responder {
         }
     }
 
-    /// Says nothing, as for a produce without acks.
+    /// Completes the request without sending a response, as for a produce request with `acks=0`.
     pub fn silent(mut self, throttle: Duration) {
         self.stop_measuring();
         match self.target {
@@ -285,7 +298,8 @@ impl Responder {
         }
     }
 
-    /// Ends the connection once the answers before this one are sent.
+    /// Rejects the request without a response. The client's connection closes after the responses to its
+    /// earlier requests are sent.
     pub fn refuse(self, why: impl Into<Cow<'static, str>>) {
         match self.target {
             Target::Client { replies, slot } => replies.reply(slot, Reply::close(why)),

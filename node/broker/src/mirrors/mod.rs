@@ -1,4 +1,5 @@
-//! This node as its mirrors see it. The crate `highwater-mirror-link` has their tasks.
+//! Connects mirrors to this node. The mirror tasks live in the crate `highwater-mirror-link`; this module
+//! implements the traits through which they access the node's logs, metadata, coordinators and peers.
 
 mod share;
 
@@ -45,17 +46,18 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The version of the frames. Their one part has its own.
+/// The version of mirror frames. The message in a frame's payload has its own version.
 const VERSION: u8 = 0;
 
-/// So many open transactions of a partition are reported.
+/// The maximum number of open transactions that are reported to a mirror for one partition.
 const OPEN_TRANSACTIONS_MAX: usize = 100;
 
-/// The mirrors of a node, and their way in from other nodes.
+/// The mirrors of this node, and the handler for mirror frames from other nodes.
 #[derive(Debug)]
 pub(crate) struct NodeMirrors(pub(crate) Arc<Mirrors>);
 
-/// What the mirrors work with. It keeps no part alive that has the data directory: tasks may outlive their node for a moment.
+/// The components of this node that mirror tasks use. Components that own the data directory are referenced
+/// weakly, because the tasks may briefly outlive the node.
 pub(crate) struct Parts {
     id: BrokerId,
     fixed: ConfigMap,
@@ -78,7 +80,8 @@ impl NodeMirrors {
         mirrors
     }
 
-    /// These metadata are carried out. A cluster without mirrors pays nothing here.
+    /// Notifies the mirrors that `committed` was applied to the image `before`. Costs nothing in a cluster
+    /// without mirrors.
     pub(crate) fn applied(&self, before: &MetadataImage, committed: &Committed) {
         let has_mirrors = !before.mirrors().is_empty() || !committed.image.mirrors().is_empty();
         if has_mirrors && committed.records.iter().any(|record| !matches!(record, Record::Pointer { .. })) {
@@ -116,7 +119,7 @@ impl Parts {
             shares: Arc::downgrade(shares),
             schemas: Arc::downgrade(schemas),
             open_registry,
-            // The node's own ids follow from the same seed.
+            // Mix the seed, because the node generates its own ids from the same seed.
             random: Mutex::new(SplitMix64::new(random::mix(seed).rotate_left(17))),
         }
     }
@@ -141,7 +144,7 @@ impl Parts {
             } else {
                 Err(ErrorCode::UnsupportedVersion)
             };
-            // The controller may have given up.
+            // The controller may have stopped waiting.
             let _ = done.send(outcome.unwrap_or_else(|code| GroupOutcome::Failed(code.code())));
         });
     }
@@ -230,7 +233,7 @@ impl Host for Parts {
             |controller| Plan { records: plan(controller.latest()), response: () },
             move |committed| {
                 if committed.is_ok() {
-                    // The command may have given up.
+                    // The command may have stopped waiting.
                     let _ = done.send(());
                 }
             },
@@ -252,7 +255,7 @@ impl Host for Parts {
             return self.copy_share_offsets(image, &partition, offsets, done);
         }
         let tell = move |copied: Result<OffsetsCopied, ErrorCode>| {
-            // The controller may have given up.
+            // The controller may have stopped waiting.
             let _ = done.send(match copied {
                 Ok(OffsetsCopied::Taken) => GroupOutcome::Taken,
                 Ok(OffsetsCopied::WorksHere) => GroupOutcome::WorksHere,
@@ -283,7 +286,7 @@ impl Host for Parts {
         tokio::spawn(async move {
             let groups =
                 async { shares.fill_in(told.await.map_err(|_| ErrorCode::NotCoordinator)??, &topics).await };
-            // The controller may have given up.
+            // The controller may have stopped waiting.
             let _ = done.send(groups.await);
         });
         held

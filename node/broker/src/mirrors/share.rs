@@ -1,7 +1,9 @@
-//! The start offsets that a mirror brings for a share group. They follow the source until the group has had a member here.
+//! Copies the start offsets of a share group from a mirror's source. The offsets follow the source until the
+//! group has had a member in the target cluster.
 //!
-//! This runs on the broker of the group's coordinator, and takes the steps of AlterShareGroupOffsets. It asks everything once:
-//! the controller sends the offsets again, and a late repetition could overwrite newer ones.
+//! The copy runs on the broker that hosts the group's coordinator and follows the steps of
+//! AlterShareGroupOffsets. It never retries a request: the controller resends the offsets anyway, and a late
+//! retry could overwrite newer offsets.
 
 use crate::partition::Partition;
 use crate::share::Shares;
@@ -21,10 +23,12 @@ use highwater_protocol::messages::ShareGroupDescribeRequest;
 use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
 
-/// The epoch in which a share group begins. Only a member that joins or leaves takes it beyond, and the log keeps it.
+/// The initial epoch of a share group. Only a member that joins or leaves raises the epoch, and the epoch is
+/// persisted, so a higher value shows that the group has had a member.
 const FIRST_EPOCH: i32 = 1;
 
-/// Whom the copy of one group's offsets asks.
+/// Reads and writes the start offsets of share groups for a mirror, through the group coordinator and the share
+/// coordinator.
 pub(super) struct ShareOffsets {
     /// The group's partition of `__consumer_offsets`.
     pub(super) coordinator: Weak<Partition>,
@@ -33,18 +37,19 @@ pub(super) struct ShareOffsets {
 }
 
 impl ShareOffsets {
-    /// Sets the start offsets that differ. A group that does not exist is created.
+    /// Sets the group's start offsets that differ from `desired`. Creates the group if it does not exist.
     pub(super) async fn copy(self, wanted: GroupOffsets) -> Result<GroupOutcome, ErrorCode> {
         let group_id = &wanted.group;
         let mut starts = self.starts(group_id).await?;
-        // This comes last, so that a first member has as little time as possible to slip in before the change.
+        // Check this last, to minimize the window in which a first member can join before the offsets change.
         if self.works_here(group_id).await? {
             return Ok(GroupOutcome::WorksHere);
         }
         let (removed, kept): (Vec<_>, Vec<_>) =
             wanted.offsets.into_iter().partition(|(_, start, _)| *start == REMOVED_OFFSET);
         if !removed.is_empty() {
-            // Only whole topics can be forgotten. Their other partitions are set again below.
+            // Share state can be deleted only for entire topics. The topics' other partitions are set again
+            // below.
             let topics = SortedSet::from_iter(removed.iter().map(|(at, ..)| at.topic_id));
             answer(self.ask_state(Delete(group_id.clone(), Some(topics.iter().copied().collect()))))
                 .await??;
@@ -75,7 +80,8 @@ impl ShareOffsets {
         outcome
     }
 
-    /// Gives the share groups among these their start offsets in the mirror's `topics`, and drops those that have none.
+    /// Adds to each share group in `groups` its start offsets in the mirror's `topics`. Removes groups that
+    /// have no offsets in those topics.
     pub(super) async fn fill_in(
         &self,
         mut groups: Vec<HeldGroup>,
@@ -105,7 +111,8 @@ impl ShareOffsets {
         Ok(kept.iter().filter_map(|(key, kept)| Some((key.partition, kept.at?.1))).collect())
     }
 
-    /// Whether the group has had a member here, or the name belongs to a group of another kind.
+    /// Whether the share group has had a member in this cluster, or its id belongs to a group of another type.
+    /// Creates the group if it does not exist.
     async fn works_here(&self, group_id: &str) -> Result<bool, ErrorCode> {
         match answer(self.ask_group(ShareCreate(group_id.to_owned()))).await? {
             Ok(0) => {}
@@ -115,7 +122,7 @@ impl ShareOffsets {
         Ok(self.use_of(group_id).await?.0)
     }
 
-    /// Whether a share group has ever had a member here, and whether it has one now.
+    /// Returns whether a share group has ever had a member in this cluster, and whether it has a member now.
     async fn use_of(&self, group_id: &str) -> Result<(bool, bool), ErrorCode> {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![group_id.to_owned()], ..Default::default() };
@@ -128,7 +135,8 @@ impl ShareOffsets {
         Ok((group.group_epoch > FIRST_EPOCH || has_members, has_members))
     }
 
-    /// Has the leaders of these partitions read the state again. One that does not hear of it is refused when it writes.
+    /// Tells the leaders of the `changed` share partitions to reload their state. If a leader misses the
+    /// message, its next state write is rejected.
     fn tell_leaders(&self, moved: Vec<ShareKey>) {
         let Some(shares) = self.shares.upgrade() else { return };
         let mut by_leader: SortedMap<BrokerId, Vec<ShareKey>> = SortedMap::new();
@@ -166,7 +174,8 @@ impl ShareOffsets {
     }
 }
 
-/// No answer comes if the node or the coordinator's partition ends meanwhile.
+/// Awaits a coordinator's reply. Returns NOT_COORDINATOR if the node or the coordinator's partition shuts down
+/// before replying.
 async fn answer<T>(told: oneshot::Receiver<T>) -> Result<T, ErrorCode> {
     told.await.map_err(|_| ErrorCode::NotCoordinator)
 }

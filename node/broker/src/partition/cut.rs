@@ -1,23 +1,27 @@
-//! The producers of a log that was cut, from a snapshot shortly before the cut.
+//! Rebuilds the producer state after a truncation, starting from a snapshot shortly before the truncation
+//! point.
 //!
-//! The last checkpoint is often of no use there, because it covers the very records that go. So a log that has grown keeps copies of
-//! two checkpoints. The older is replaced only once the newer is committed, and only an unclean election or an operator cuts
-//! below that. Without a copy that fits, the whole log is read.
+//! The latest checkpoint is often useless for this, because it covers the truncated records. A log that has
+//! grown enough therefore keeps copies of two checkpoints. The older copy is replaced only once the records of
+//! the newer copy are committed, and only an unclean election or an operator truncates committed records. If
+//! neither copy matches the log, the entire log is read.
 
 use super::open::{self, OpenError, Snapshot, Tail};
 use crate::storage::log::Log;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Epochs, Producers};
 
-/// A checkpoint is copied once the log has grown by this much, or by a segment. A smaller log has no such files.
+/// A checkpoint is copied to a snapshot file once the log has grown by this many bytes, or by the segment size
+/// if that is smaller. Smaller logs have no snapshot files.
 const GROWTH_BYTES_MAX: u64 = 8 << 20;
 
-/// What a partition knows of its two copies.
+/// Tracks the two snapshot files from which a partition rebuilds its producer state after a truncation.
 #[derive(Debug)]
 pub(super) struct ProducerSnapshots {
-    /// The offset at which each file's snapshot ends, if it fits the log. The files are read when that is first needed.
+    /// The end offset of the snapshot in each of the two files, or an inner `None` if the file does not match
+    /// the log. The outer `None` means that the files have not been read yet.
     ends: Option<[Option<Offset>; 2]>,
-    /// What the log has got since the last copy; at first all that it has.
+    /// The bytes appended to the log since the last snapshot was saved. Starts at the size of the entire log.
     pub(super) uncovered_bytes: u64,
 }
 
@@ -26,7 +30,8 @@ impl ProducerSnapshots {
         Self { ends: None, uncovered_bytes: log.size_bytes() }
     }
 
-    /// Keeps a copy of a checkpoint at the log's end, if one is due.
+    /// Saves a copy of `checkpoint`, which ends at the log end offset, if the log has grown enough since the
+    /// last copy.
     pub(super) fn offer(&mut self, log: &Log, checkpoint: &Snapshot, high_watermark: Offset) {
         if self.uncovered_bytes < GROWTH_BYTES_MAX.min(log.config().segment_bytes.into()) {
             return;
@@ -35,7 +40,8 @@ impl ProducerSnapshots {
         let (older, newer) = if ends[0] <= ends[1] { (0, 1) } else { (1, 0) };
         let needs_older = ends[older].is_some() && ends[newer] > Some(high_watermark);
         let slot = if needs_older { newer } else { older };
-        // A cut keeps the replica's own epochs. Those of a checkpoint may have an election that no batch has followed.
+        // Omit the epochs: a truncation keeps the replica's own, and a checkpoint's may include an election
+        // that no batch followed.
         let copy = Snapshot { epochs: Epochs::new(), ..checkpoint.clone() };
         match log.write_snapshot(slot, &copy.encode()) {
             Ok(()) => {
@@ -44,37 +50,41 @@ impl ProducerSnapshots {
             }
             Err(error) => {
                 ends[slot] = None;
-                tracing::warn!(%error, "a snapshot of producers was not stored; a cut reads more of the log");
+                tracing::warn!(%error, "a producer snapshot was not stored; a truncation will read more of the log");
             }
         }
     }
 
-    /// The log was cut or emptied, so the files may no longer fit it.
+    /// Forgets the cached end offsets after a truncation or reset of the log, because the snapshot files may no
+    /// longer match it.
     pub(super) fn doubt(&mut self, log: &Log) {
         *self = Self::new(log);
     }
 }
 
-/// The snapshot in a file, if the log still has the batch that it ends with.
+/// Reads the snapshot file in `slot`. Returns `None` unless the log still contains the snapshot's last batch.
 fn read(log: &Log, slot: usize) -> Option<Snapshot> {
     let snapshot = Snapshot::decode(&log.read_snapshot(slot)?)?;
     let is_within = snapshot.end > log.log_start() && snapshot.end <= log.end();
     (is_within && Tail::of(log, snapshot.end) == Some(snapshot.tail)).then_some(snapshot)
 }
 
-/// The producer state at the end of a log (O15).
+/// Rebuilds the producer state at the log end offset (O15), from the newest usable snapshot or else from the
+/// entire log.
 pub(super) fn producers_of(log: &mut Log) -> Result<Producers, OpenError> {
     let newest = [0, 1].into_iter().filter_map(|slot| read(log, slot)).max_by_key(|snapshot| snapshot.end);
     match newest.and_then(|snapshot| producers_behind(&snapshot, log)) {
         Some(producers) => Ok(producers),
-        // This also reports what is damaged.
+        // The full scan also reports any damage.
         None => open::producers_of(log),
     }
 }
 
-/// Reads the log from the end of the snapshot on; `None` unless every offset is there.
+/// Rebuilds the producer state by replaying the log from the end of `snapshot`. Returns `None` if any offset
+/// after the snapshot is missing or unreadable.
 ///
-/// Compaction may have removed the marker of a transaction that is open in the snapshot, which would then stay open for ever.
+/// A gap matters because compaction may have removed the marker of a transaction that is open in the snapshot.
+/// That transaction would then stay open forever.
 fn producers_behind(snapshot: &Snapshot, log: &mut Log) -> Option<Producers> {
     let (mut recovery, mut next) = open::resume(snapshot, log)?;
     if next < log.end() {
@@ -102,7 +112,8 @@ mod tests {
     use highwater_core::time::Timestamp;
 
     const NOW: Timestamp = Timestamp(1_000);
-    /// Only the snapshots know it, so it shows whether one was used.
+    /// A producer id that appears only in the snapshots, never in the log. Its presence in rebuilt state shows
+    /// that a snapshot was used.
     const WITNESS: ProducerId = ProducerId(1000);
 
     fn log(path: &std::path::Path) -> Log {
@@ -111,7 +122,8 @@ mod tests {
         DataDir::of_a_test(path).open_log("t", id, config, NOW).expect("a new log").0
     }
 
-    /// Three producers take turns. Each writes two records and ends its transaction, and the first aborts.
+    /// Appends one batch per offset from three alternating producers. Each producer writes two records and then
+    /// ends its transaction; the first producer aborts, and the others commit.
     fn grow(log: &mut Log, offsets: std::ops::Range<i32>, epoch: i32) {
         for offset in offsets {
             let (producer, is_marker) = (offset % 3, offset / 3 % 3 == 2);
@@ -142,7 +154,8 @@ mod tests {
         snapshots.offer(log, &checkpoint, Offset(high_watermark));
     }
 
-    /// Checks the producers against a scan of the whole log.
+    /// Returns whether rebuilding the producer state used a snapshot, and asserts that the state equals that of
+    /// a full log scan.
     fn uses_snapshot(log: &mut Log) -> bool {
         let (found, scanned) = (producers_of(log).unwrap(), open::producers_of(log).unwrap());
         assert!(found.iter().filter(|(id, _)| *id != WITNESS).eq(scanned.iter()), "at {}", log.end());
@@ -157,7 +170,7 @@ mod tests {
         let mut log = log(dir.path());
         for (offsets, high_watermark) in [(0..5, 5), (5..13, 13), (13..20, 14), (20..31, 14), (31..40, 14)] {
             grow(&mut log, offsets, 1);
-            // Each time as after a restart.
+            // Use a new instance each time, as after a restart.
             offer(&mut ProducerSnapshots::new(&log), &mut log, high_watermark);
         }
         for end in (0..=40).rev() {
@@ -172,7 +185,7 @@ mod tests {
         let mut log = log(dir.path());
         grow(&mut log, 0..13, 1);
         offer(&mut ProducerSnapshots::new(&log), &mut log, 0);
-        // The markers at 15 to 17 are gone, as after compaction.
+        // Skip the markers at offsets 15 to 17, as if compaction had removed them.
         grow(&mut log, 18..20, 1);
         assert!(!uses_snapshot(&mut log));
         log.truncate_to(Offset(13), NOW).unwrap();

@@ -1,8 +1,9 @@
-//! Damaged records of a partition: found by whoever reads them first, judged by the replica, told to the operator.
+//! Handles damaged records in a partition's log. The first reader detects the damage, the replica decides how
+//! to react, and the operator gets a log message.
 //!
 //! ```text
-//!  a reader's check ──▶ the log looks again, under the lock ── reads well ──▶ the reader tries again
-//!                            └── damaged ──▶ Input::Damaged ──▶ another replica takes over, or the offsets are lost
+//!  checksum error ──▶ re-read under the lock ── intact ──▶ the reader retries
+//!                           └── damaged ──▶ Damaged input ──▶ another replica takes over, or the offsets are lost
 //! ```
 
 use super::{OFFLINE, Partition};
@@ -13,11 +14,13 @@ use highwater_core::replica::{Input, LostRange};
 use highwater_protocol::ErrorCode;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How often somebody reads once more what seemed damaged, or comes upon damage that was not known.
+/// The maximum number of attempts at one read. A read is retried after suspected damage, and each retry may
+/// find further damage.
 const READS_MAX: usize = 4;
 
 impl Partition {
-    /// Reads. Damage that is found is reported, and then it is read once more: around the damage, if the replica goes on.
+    /// Calls `read`, and retries after reporting any damage that it finds. If the replica stays in service, the
+    /// retry skips the damaged range.
     pub(super) fn reading<T>(
         &self,
         read: impl Fn() -> Result<Result<T, LogError>, ErrorCode>,
@@ -32,7 +35,8 @@ impl Partition {
         Err(OFFLINE)
     }
 
-    /// What somebody is told who has met an error of the log. Damage is reported; whoever comes again reads around it.
+    /// Converts a log read error into the error code for the reader. Reports damage, so that the reader's next
+    /// attempt skips the damaged range.
     pub(crate) fn read_failed(&self, error: &LogError) -> ErrorCode {
         match error {
             LogError::Corrupt(suspect) => {
@@ -51,9 +55,10 @@ impl Partition {
         OFFLINE
     }
 
-    /// Has the log look again at what seemed damaged. If it is, the replica decides whether another one takes over.
+    /// Makes the log re-read a suspected corruption. If the damage is confirmed, the replica decides whether
+    /// another replica takes over.
     pub(crate) fn examine(&self, suspect: &Corruption) {
-        // A broken cell serves nothing.
+        // A cell that has panicked serves nothing, so the error can be ignored.
         let _ = self.step(|state, now| {
             if state.cell.has_failed() {
                 return;
@@ -68,16 +73,17 @@ impl Partition {
         });
     }
 
-    /// Records were lost here until another replica came that has them.
+    /// Retires a log with lost records once another replica that has those records is available. The log is
+    /// then fetched again from that replica.
     pub(super) fn gives_way(&self, log: &mut Log) {
         log.retire("records are damaged");
         tracing::warn!(
             topic = %self.topic, partition = self.id.partition.0,
-            "another replica has the records that are damaged on this disk: it takes over, and the log is fetched anew"
+            "another replica has the records that are damaged on this disk: it takes over, and the log is fetched again"
         );
     }
 
-    /// Tells the operator of damaged records, and whether another replica takes over.
+    /// Counts and logs damaged records for the operator. `is_replaced` says whether another replica takes over.
     pub(crate) fn tell_damage(&self, damage: &Damage, is_replaced: bool) {
         self.shell.integrity.damages.fetch_add(1, Relaxed);
         let Damage { found: Corruption { path, position, offset, cause }, next } = damage;
@@ -86,19 +92,20 @@ impl Partition {
         if is_replaced {
             tracing::error!(
                 %topic, partition, %file, position, first, last, %cause,
-                "records are damaged on this disk; another replica takes over, and the log is fetched anew"
+                "records are damaged on this disk; another replica takes over, and the log is fetched again"
             );
         } else {
             tracing::error!(
                 %topic, partition, %file, position, first, last, %cause,
                 "records are damaged, and no other replica in sync has them: offsets {first} to {last} cannot be read. \
-                 All others can, and new records are taken. If they were uploaded to an object store, `highwater restore --topic \
-                 TOPIC --as NEW` brings them back"
+                 All other offsets are readable, and new records are accepted. If they were uploaded to an object store, `highwater restore --topic \
+                 TOPIC --as NEW` restores them"
             );
         }
     }
 
-    /// The next offset that can be read, if the records at this one are lost, or damaged in the object store.
+    /// If the record at `offset` is lost on disk or damaged in the object store, returns the next readable
+    /// offset. Otherwise returns `None`.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
         let lost = self.with_machines(|replica, _| replica.lost().range_with(offset)).ok()?;
         let on_disk = lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next));
@@ -110,19 +117,20 @@ impl Partition {
         self.with_log(|log| log.lacked_room()).unwrap_or(false)
     }
 
-    /// Whether another replica may have been elected because the disk stalls, without this node having heard of it.
+    /// Whether the controller may have elected another leader because this node's disk is stalled, without this
+    /// node knowing yet.
     pub(crate) fn may_be_replaced(&self) -> bool {
         self.room.waits().holds_up_node() && self.leader_view().is_some_and(|leader| leader.isr > 1)
     }
 
-    /// Why the log was given up.
+    /// Returns the reason why the damaged log was retired.
     pub(super) fn damage_told(&self) -> String {
         let told = self.with_log(|log| log.poisoned().map(str::to_owned)).ok().flatten();
         told.unwrap_or_else(|| "records are damaged".to_owned())
     }
 
-    /// Plans to read the next piece of the log for the coordinators that live here. `None` if there is nothing at `at`,
-    /// which has moved on then: the records there are lost.
+    /// Plans the next read of the log for loading the partition's coordinators. Returns `None` if the records
+    /// at `offset` are lost, after advancing `offset` past them.
     pub(super) fn plan_load(
         &self,
         at: &mut Offset,
@@ -149,7 +157,7 @@ impl Partition {
         let Some(lost) = lost else { return Ok(Some(ReadPlan::default())) };
         tracing::error!(
             topic = %self.topic, partition = self.id.partition.0, first = lost.first.0, last = lost.next.0 - 1,
-            "committed offsets or other states of groups in these records are lost: the disk has damaged them, and no other \
+            "committed offsets or other group state in these records are lost: the records are damaged on disk, and no other \
              replica in sync has them"
         );
         *at = planted!(LoadBehindDamage, end, lost.next);

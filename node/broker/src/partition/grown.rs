@@ -1,4 +1,5 @@
-//! The partitions whose logs have grown, and what the housekeeper asks of them to move their recovery points.
+//! Tracks the partitions whose logs have grown, and provides the operations with which the maintenance worker
+//! advances their recovery points.
 
 use super::Partition;
 use crate::runtime::background::Bell;
@@ -8,7 +9,8 @@ use highwater_core::ids::Offset;
 use highwater_core::sync::Mutex;
 use std::sync::Weak;
 
-/// The partitions that have grown by [`Grown::bytes_min`] and that the housekeeper does not watch yet.
+/// The queue of partitions whose logs have grown by [`GrownPartitions::bytes_min`] and that the maintenance
+/// worker is not watching yet.
 #[derive(Debug)]
 pub struct Grown {
     partitions: Mutex<Vec<Weak<Partition>>>,
@@ -17,39 +19,41 @@ pub struct Grown {
 }
 
 impl Grown {
-    /// An empty list.
+    /// Creates an empty queue. `notifier` wakes the maintenance worker.
     pub fn new(bytes_min: u64, housekeeper: Bell) -> Self {
         Self { partitions: Mutex::default(), bytes_min, housekeeper }
     }
 
-    /// `highwater.checkpoint.grown.bytes`
+    /// Returns the growth at which a partition is enqueued (`highwater.checkpoint.grown.bytes`).
     pub(crate) const fn bytes_min(&self) -> u64 {
         self.bytes_min
     }
 
-    /// Puts a partition on the list. Its cell makes sure that it is there once.
+    /// Enqueues a partition and wakes the maintenance worker. The partition ensures that it is enqueued at most
+    /// once.
     pub(super) fn push(&self, partition: Weak<Partition>) {
         self.partitions.lock().push(partition);
         self.housekeeper.ring();
     }
 
-    /// Takes the list.
+    /// Removes and returns all enqueued partitions.
     pub(crate) fn take(&self) -> Vec<Weak<Partition>> {
         std::mem::take(&mut self.partitions.lock())
     }
 }
 
-/// How far a log is ahead of its recovery point.
+/// Describes how far a log has grown beyond its recovery point.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Growth {
     pub(crate) end: Offset,
     pub(crate) flushed: Offset,
-    /// What was appended since [`Partition::begin_moving_point`].
+    /// The bytes appended since the last call of [`Partition::start_advancing_recovery_point`].
     pub(crate) bytes: u64,
 }
 
 impl Partition {
-    /// `None` if the log has failed or was deleted: its recovery point moves no more.
+    /// Returns how far the log has grown beyond its recovery point, or `None` if the log has failed or was
+    /// deleted, so that the point no longer advances.
     pub(crate) fn growth(&self) -> Option<Growth> {
         let state = self.cell.lock().ok()?;
         let log = &state.storage.log;
@@ -58,31 +62,33 @@ impl Partition {
         is_working.then(|| Growth { end: log.settled_end(), flushed: log.flushed_through(), bytes })
     }
 
-    /// The parts of the log's files that are not flushed. Growth counts from here.
+    /// Resets the count of appended bytes, and returns the regions of the log's files that are not flushed yet.
     pub(crate) fn begin_moving_point(&self) -> Vec<FileRegion> {
         let Ok(mut state) = self.cell.lock() else { return Vec::new() };
         state.storage.unmarked_bytes = 0;
         state.storage.log.unflushed()
     }
 
-    /// Asks the flusher to sync the whole log, and saves the index that leads the next start to the new recovery point.
+    /// Requests a sync of the entire log, and saves the index with which the next start finds the new recovery
+    /// point.
     pub(crate) fn flush_for_point(&self) {
-        // A broken cell has nothing to flush.
+        // A cell that has panicked has nothing to flush.
         let _ = self.step(|state, _| {
             if let Err(error) = state.storage.log.save_index() {
-                tracing::warn!(%error, "an index was not written; the next start may read more of the log");
+                tracing::warn!(%error, "failed to write an index; the next start may read more of the log");
             }
             state.storage.flush();
         });
     }
 
-    /// Leaves the housekeeper's watch, unless the log has grown since [`Partition::begin_moving_point`]. Whether it left.
+    /// Ends the maintenance worker's watch of this log, unless the log has grown since
+    /// [`Partition::start_advancing_recovery_point`]. Returns whether the watch ended.
     pub(crate) fn end_watch_if_quiet(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return true };
         let is_quiet = state.storage.unmarked_bytes == 0;
         state.storage.is_growth_listed = !is_quiet;
         if is_quiet && let Err(error) = state.storage.log.note_quiet() {
-            tracing::warn!(%error, "disk space that was reserved for a log stays reserved");
+            tracing::warn!(%error, "failed to release the disk space reserved for a log");
         }
         is_quiet
     }

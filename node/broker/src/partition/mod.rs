@@ -1,8 +1,10 @@
-//! A partition's cell: replica, log and perhaps coordinators behind one short lock.
+//! A partition replica on this node: its replica machine, its log and, for internal topics, its coordinators,
+//! all under one short lock.
 //!
-//! Everything that happens to the partition is a method here: it takes the lock, hands inputs to the cell of
-//! [`highwater_core::cell`], which uses the log inline ([`storage`]), gives the lock back and only then delivers what
-//! concerns others (answers, wakes). Nothing here decides.
+//! Every operation on the partition is a method of [`Partition`]. The method acquires the lock and passes
+//! inputs to the cell from [`highwater_core::cell`], which accesses the log inline ([`storage`]). It delivers
+//! replies and wake-ups only after it has released the lock. All decisions are made by the cell, not by this
+//! module.
 
 mod cut;
 mod damage;
@@ -68,96 +70,102 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use waiter::Deliveries;
 
-/// Hears what the steps of a node's partitions mean for other brokers. Called without any cell's lock.
+/// Receives the events of this node's partitions that concern replication with other brokers. The methods are
+/// called while no cell is locked.
 pub trait ReplicaWatcher: fmt::Debug + Send + Sync {
-    /// The log of a replica here has failed.
+    /// Reports that the log of a local replica has failed.
     fn log_failed(&self, partition: TopicPartition);
 
-    /// Records of a replica's log are damaged, and another replica has them: the log is to be fetched anew.
+    /// Reports that a local log has damaged records that another replica still has, so the log must be fetched
+    /// again from the leader.
     fn log_damaged(&self, partition: &Arc<Partition>, why: &str);
 
-    /// A replica follows another leader, or stands elsewhere.
+    /// Reports that a local replica follows a different leader, or that its fetch position has changed.
     fn follows(&self, partition: TopicPartition, change: FollowChange);
 
-    /// A leader wants another ISR.
+    /// Reports that a local leader proposes a new ISR.
     fn propose(&self, partition: TopicPartition, proposal: IsrProposal);
 }
 
-/// What every cell of a node uses.
+/// The node-wide services that all cells of a node share: clocks, timers, workers, peer connections and
+/// storage.
 #[derive(Debug)]
 pub struct Shell {
     /// The node's clocks.
     pub clock: Clock,
-    /// What background work runs on.
+    /// The threads or tasks that run background work.
     pub workers: Workers,
-    /// The node's deadlines.
+    /// The timers on the main runtime.
     pub timers: Arc<Timers>,
-    /// Deadlines of quorum, heartbeats and registration, on the control runtime.
+    /// The timers of the metadata quorum, heartbeats and registration, which run on the control runtime.
     pub control_timers: Arc<Timers>,
-    /// The way to other nodes.
+    /// The transport to other nodes.
     pub peers: Arc<Peers>,
-    /// Who tells other brokers what happens to replicas here.
+    /// Receives the events of local replicas and passes them on to other brokers.
     pub replication: Arc<dyn ReplicaWatcher>,
-    /// The way between coordinators of transactions and partitions.
+    /// Routes messages between transaction coordinators and partitions.
     pub transactions: Arc<TransactionPost>,
-    /// The node's group commit.
+    /// Syncs the node's logs to disk in groups (group commit).
     pub flusher: Arc<Flusher>,
-    /// The node's jobs that may block.
+    /// The queue for jobs that may block.
     pub jobs: Arc<Jobs>,
-    /// Where the patterns of clients are matched.
+    /// The worker pool that matches regular expressions from clients.
     pub patterns: Turns,
-    /// Where clients' reads wait for a disk.
+    /// The worker pool for client reads that must wait for the disk.
     pub reads: Turns,
-    /// Partitions that finished a segment, for the housekeeper.
+    /// The partitions that rolled a segment and need a checkpoint from the maintenance worker.
     pub rolled: Rolled,
-    /// Partitions whose recovery point is to move on, for the housekeeper.
+    /// The partitions whose recovery point the maintenance worker should advance.
     pub grown: Grown,
     /// The object store.
     pub bucket: Arc<crate::tiering::Bucket>,
-    /// Partitions whose uploader wants a turn.
+    /// The partitions whose uploader is waiting to run.
     pub upload_turns: UploadTurns,
-    /// Reads what only the object store has.
+    /// Reads records that exist only in the object store.
     pub cold: Arc<crate::tiering::ColdReader>,
-    /// The bytes that clients have moved in each topic.
+    /// The bytes that clients have produced to and fetched from each topic.
     pub traffic: TrafficByTopic,
-    /// What is known of damage.
+    /// The node's record of damaged and lost records.
     pub integrity: Integrity,
-    /// What the operator was told lately of what clients ask for in vain.
+    /// Limits the rate of log messages about client requests that fail repeatedly.
     pub notices: Mutex<Notices<String>>,
 }
 
 impl Shell {
-    /// The clock of quorum, heartbeats and registration.
+    /// Returns the clock of the metadata quorum, heartbeats and registration.
     pub(crate) fn control_clock(&self) -> &Clock {
         self.control_timers.clock()
     }
 
-    /// Whether to write a line in the log about what clients ask for in vain, again and again; with how many were not written.
+    /// Rate-limits log messages about repeatedly failing client requests. If a message about `subject` should
+    /// be logged now, returns the number of messages suppressed since the last one; otherwise returns `None`.
     pub(crate) fn notice_is_due(&self, subject: String) -> Option<u64> {
         let mut notices = self.notices.lock();
         notices.are_due(self.clock.mono(), subject)
     }
 }
 
-/// A partition replica of this node.
+/// A partition replica that this node hosts.
 #[derive(Debug)]
 pub struct Partition {
     id: TopicPartition,
     topic: Arc<str>,
     shell: Arc<Shell>,
     me: Weak<Partition>,
-    /// The spare room of the directory that holds the log.
+    /// Tracks the free space of the data directory that holds the log.
     room: Arc<SpareRoom>,
-    /// The topic's effective settings, for validation without the cell's lock.
+    /// The topic's effective settings, stored outside the cell so that batch validation does not need the
+    /// cell's lock.
     config: RwLock<Arc<TopicConfig>>,
     cell: CellLock<State>,
-    /// A step has panicked, and that was said to whoever is to know.
+    /// Set once a panic in one of the cell's steps has been reported, so that it is reported only once.
+    /// `remove` also sets it, to suppress the report.
     is_break_told: AtomicBool,
-    /// Shared with the topic's other replicas on this node.
+    /// The topic's traffic counters, shared with its other replicas on this node.
     traffic: Arc<Traffic>,
 }
 
-/// The error of a partition whose cell is broken or whose disk failed.
+/// The error code that a partition returns after its cell has panicked or its disk has failed.
 const OFFLINE: ErrorCode = ErrorCode::KafkaStorageError;
 
 impl From<CellBroken> for ErrorCode {
@@ -166,42 +174,44 @@ impl From<CellBroken> for ErrorCode {
     }
 }
 
-/// The reply to a produce.
+/// Converts the replica's reply to a produce request into the produce result.
 fn produced(reply: Result<Reply, CellBroken>) -> Result<Produced, ProduceError> {
     match reply {
         Ok(Reply::Produced(result)) => result,
-        Ok(Reply::RecordsDeleted(_)) => panic!("a produce was answered as a deletion"),
+        Ok(Reply::RecordsDeleted(_)) => panic!("a produce request got the reply of a deletion"),
         Err(CellBroken) => Err(OFFLINE.into()),
     }
 }
 
 impl Partition {
-    /// Topic id and number.
+    /// Returns the topic id and partition index.
     pub const fn id(&self) -> TopicPartition {
         self.id
     }
 
-    /// The topic's name.
+    /// Returns the topic's name.
     pub fn topic(&self) -> &Arc<str> {
         &self.topic
     }
 
-    /// The topic's effective settings.
+    /// Returns the topic's effective settings.
     pub fn config(&self) -> Arc<TopicConfig> {
         self.config.read().clone()
     }
 
-    /// The bytes that clients have moved in its topic on this node.
+    /// Returns the counters of the bytes that clients have produced to and fetched from the partition's topic
+    /// on this node.
     pub const fn traffic(&self) -> &Arc<Traffic> {
         &self.traffic
     }
 
-    /// Whether the directory of its log has room for the records of producers. Takes no lock.
+    /// Whether the log's data directory has enough free space to accept produced records. Does not acquire the
+    /// lock.
     pub fn has_room(&self) -> bool {
         self.room.has_room()
     }
 
-    /// Takes a step under the lock, then delivers what came of it.
+    /// Calls `step` and runs the cell under the lock, then releases the lock and delivers the results.
     fn step<R>(&self, step: impl FnOnce(&mut State, Now) -> R) -> Result<R, CellBroken> {
         self.under_lock(|state, now, deliveries| {
             let result = step(state, now);
@@ -210,7 +220,8 @@ impl Partition {
         })
     }
 
-    /// The frame of every step: lock, `work`, timer and lists, unlock, deliveries. `work` runs the cell itself.
+    /// The skeleton of every step: acquires the lock, calls `work`, schedules timers and background work,
+    /// releases the lock, and delivers the results. `work` must run the cell itself.
     fn under_lock<R>(
         &self,
         work: impl FnOnce(&mut State, Now, &mut Deliveries) -> R,
@@ -225,7 +236,8 @@ impl Partition {
         Ok(result)
     }
 
-    /// Hands a request to the replica. Returns its reply if this step gives one; only otherwise is a waiter made.
+    /// Submits a request to the replica and returns the reply if the same step produces it. Otherwise creates
+    /// and registers a waiter, and returns `None`.
     fn request(
         &self,
         hand_in: impl FnOnce(&mut Cell<Waiter, ()>, Now, Token),
@@ -244,7 +256,8 @@ impl Partition {
         reply.transpose()
     }
 
-    /// A step has panicked, so that nothing is served from here any more. Whoever notices first tells the controller.
+    /// Reports that a step has panicked, which leaves the partition offline. The first call logs the error and
+    /// reports the log as failed to the controller.
     fn tell_broken(&self) {
         if !self.is_break_told.swap(true, Ordering::Relaxed) {
             let (topic, partition) = (&self.topic, self.id.partition.0);
@@ -253,7 +266,7 @@ impl Partition {
         }
     }
 
-    /// Tells everyone what a step had for them. No lock is held.
+    /// Delivers the replies, wake-ups and replication events of a step. Must be called without the lock.
     fn deliver(&self, deliveries: Deliveries) {
         if deliveries.is_damaged
             && let Some(me) = self.me.upgrade()
@@ -274,7 +287,8 @@ impl Partition {
         }
     }
 
-    /// Arms the timer, enters the flusher's list, and waits for the disk, as the step asks.
+    /// Schedules the work that a step has requested: arms the timer, enqueues the partition for the flusher,
+    /// the maintenance worker and the uploader, starts a coordinator load, and waits for a pending append.
     fn after(&self, state: &mut State) {
         if let Some(at) = state.cell.deadline_to_arm() {
             let me: Weak<dyn Timed> = self.me.clone();
@@ -317,7 +331,8 @@ impl Partition {
         }
     }
 
-    /// Takes the role that the metadata give it, or a change of its ISR.
+    /// Makes the replica leader or follower as the metadata in `state` prescribe, or applies a change of its
+    /// ISR.
     pub fn take_role(
         &self,
         broker: BrokerId,
@@ -331,7 +346,7 @@ impl Partition {
         })
     }
 
-    /// Puts other settings in force.
+    /// Applies new topic and broker settings to the log, the replica and the coordinators.
     pub fn configure(&self, config: Arc<TopicConfig>, broker: &BrokerConfig) -> Result<(), CellBroken> {
         *self.config.write() = config.clone();
         self.step(|state, now| {
@@ -344,7 +359,8 @@ impl Partition {
         })
     }
 
-    /// Appends a batch. Answers at once if it can; else `waiter` is called later, exactly once.
+    /// Appends a batch. Returns the result if it is available immediately. Otherwise returns `None`, and the
+    /// waiter that `waiter` creates receives the result later, exactly once.
     pub fn produce(
         &self,
         batch: ValidBatch,
@@ -355,8 +371,8 @@ impl Partition {
         self.append(|cell, now, token| cell.input(now, input(token)), waiter)
     }
 
-    /// As [`Partition::produce`] for several batches, which then reach the log in one write. `waiter` is given the place
-    /// in the list of each batch that has to wait.
+    /// Like [`Partition::produce`], but appends several batches to the log in one write. `waiter` is called
+    /// with the index in `batches` of each batch whose result is not available yet.
     pub(crate) fn produce_together(
         &self,
         batches: Vec<(ValidBatch, Acks)>,
@@ -383,7 +399,8 @@ impl Partition {
         replies.unwrap_or_else(|broken| vec![Some(produced(Err(broken))); count])
     }
 
-    /// Hands in a request that is answered as a produce.
+    /// Submits a request to the replica whose reply is a produce result. Returns `None` if the waiter will
+    /// receive the result later.
     fn append(
         &self,
         hand_in: impl FnOnce(&mut Cell<Waiter, ()>, Now, Token),
@@ -392,7 +409,8 @@ impl Partition {
         self.request(hand_in, waiter).map(produced)
     }
 
-    /// Deletes the records before an offset, −1 for all (KIP-107). As [`Partition::produce`].
+    /// Deletes the records before the offset `before`, or all records for −1 (KIP-107). The result is returned
+    /// or passed to the waiter as in [`Partition::produce`].
     pub fn delete_records(
         &self,
         before: Offset,
@@ -401,12 +419,12 @@ impl Partition {
         let input = |token| Input::DeleteRecords { token, before };
         self.request(|cell, now, token| cell.input(now, input(token)), waiter).map(|reply| match reply {
             Ok(Reply::RecordsDeleted(result)) => result,
-            Ok(Reply::Produced(_)) => panic!("a deletion was answered as a produce"),
+            Ok(Reply::Produced(_)) => panic!("a deletion got the reply of a produce request"),
             Err(CellBroken) => Err(OFFLINE),
         })
     }
 
-    /// Answers OffsetForLeaderEpoch (KIP-320).
+    /// Returns the end offset of the `requested` leader epoch, for OffsetForLeaderEpoch (KIP-320).
     pub(crate) fn epoch_end(
         &self,
         asked: LeaderEpoch,
@@ -415,28 +433,28 @@ impl Partition {
         self.cell.lock()?.cell.replica().epoch_end(asked, current)
     }
 
-    /// Answers DescribeProducers (KIP-664).
+    /// Returns the partition's active producers, for DescribeProducers (KIP-664).
     pub(crate) fn active_producers(&self) -> Result<Vec<ActiveProducer>, ErrorCode> {
         self.cell.lock()?.cell.replica().active_producers()
     }
 
-    /// The bytes of the log on disk.
+    /// Returns the size of the log on disk.
     pub fn size_bytes(&self) -> Result<u64, ErrorCode> {
         Ok(self.cell.lock()?.storage.log.size_bytes())
     }
 
-    /// The high watermark and the log start.
+    /// Returns the high watermark and the log start offset.
     pub fn watermarks(&self) -> Result<(Offset, Offset), ErrorCode> {
         let state = self.cell.lock()?;
         Ok((state.cell.replica().high_watermark(), state.cell.replica().log_start()))
     }
 
-    /// Lets retention move the log start. Whether something went.
+    /// Advances the log start offset as far as retention allows. Returns whether the offset advanced.
     pub fn retain(&self, now: Timestamp) -> Result<bool, CellBroken> {
         self.step(|state, step_now| {
             let before = state.cell.replica().log_start();
             if before < state.cell.replica().local_start() {
-                // The oldest records are in the object store, and the uploader lets them go first.
+                // The oldest records are in the object store, and the uploader must expire those first.
                 return false;
             }
             let cut = state.storage.log.retention_cut(state.cell.replica().high_watermark(), now);
@@ -447,13 +465,14 @@ impl Partition {
         })
     }
 
-    /// Uses the log under the cell's lock, for housekeeping that changes no record.
+    /// Calls `use_log` with the log under the cell's lock. Intended for maintenance that changes no records.
     pub(crate) fn with_log<R>(&self, use_log: impl FnOnce(&mut Log) -> R) -> Result<R, CellBroken> {
         let mut state = self.cell.lock()?;
         Ok(use_log(&mut state.storage.log))
     }
 
-    /// Uses replica and log together under the cell's lock, for housekeeping that changes no record.
+    /// Calls a closure with the replica and the log under the cell's lock. Intended for maintenance that
+    /// changes no records.
     pub(crate) fn with_machines<R>(
         &self,
         use_both: impl FnOnce(&Replica, &mut Log) -> R,
@@ -463,24 +482,27 @@ impl Partition {
         Ok(use_both(cell.replica(), &mut storage.log))
     }
 
-    /// The producer state and epochs as of the log's end, for a checkpoint; `None` while an append is under way.
+    /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Returns `None` while
+    /// an append is in flight, or if the checkpoint cannot be built.
     pub fn snapshot(&self) -> Result<Option<Snapshot>, CellBroken> {
         Ok(self.cell.lock()?.snapshot())
     }
 
-    /// Whether the log has grown since this was last asked: then a checkpoint is worth its bytes.
+    /// Returns whether the log end offset has changed since the last call, in which case a new checkpoint is
+    /// worth writing.
     pub(crate) fn take_snapshot_due(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return false };
         state.take_snapshot_due()
     }
 
-    /// Ends the partition: everyone who waits is answered with `error`.
+    /// Takes the replica out of service. All waiters receive an error.
     pub(crate) fn resign(&self) {
         let _ = self.step(|state, now| state.cell.resign(now));
     }
 
-    /// Ends the partition for good: its topic was deleted, or its replica is elsewhere now. Another replica may come in
-    /// its place under the same id, and what the disk still owes of this one's log is not about that one.
+    /// Removes the replica permanently, because its topic was deleted or the replica was reassigned. A new
+    /// replica may later have the same id, so late failures of this replica, such as those of pending disk
+    /// operations, must not be reported against it.
     pub fn remove(&self) {
         self.is_break_told.store(true, Ordering::Relaxed);
         let _ = self.step(|state, now| {
@@ -490,19 +512,21 @@ impl Partition {
         self.forget_cold();
     }
 
-    /// Asks a coordinator that lives here; `then` gets the answer, now or later, exactly once.
+    /// Sends a request to a coordinator that this partition hosts. `on_reply` receives the reply exactly once,
+    /// immediately or later.
     pub fn ask<Q: Question>(&self, question: Q, then: impl FnOnce(Q::Answer) + Send + 'static) {
         self.coordinate::<Q::Coordinator>(question.into_request(), |reply| then(Q::answer(reply)));
     }
 
-    /// As [`Partition::ask`], for a request of any kind, such as one that another broker sent.
+    /// Like [`Partition::request_coordinator`], but takes the coordinator's general request type, for example a
+    /// request that another broker sent.
     pub(crate) fn coordinate<C: Coordinator>(
         &self,
         request: C::Request,
         then: impl FnOnce(C::Reply) + Send + 'static,
     ) {
         let mut asked = Some((request, then));
-        // A broken cell does not even look at it.
+        // If the cell has panicked, the closure does not run and the request stays in `pending`.
         let _ = self.step(|state, now| {
             let Some((request, then)) = asked.take() else { return };
             state.cell.coordinators_mut().request::<C>(now, request, |(), reply| then(reply));
@@ -512,10 +536,10 @@ impl Partition {
         }
     }
 
-    /// Reads the log for the coordinators that live here.
+    /// Replays the log into the coordinators that this partition hosts. Blocks on disk reads.
     pub fn load(&self, reading: Reading) {
         if let Err(error) = self.read_for_load(reading) {
-            tracing::error!(topic = %self.topic, partition = self.id.partition.0, %error, "loading failed");
+            tracing::error!(topic = %self.topic, partition = self.id.partition.0, %error, "loading the coordinators from the log failed");
             let _ = self.step(|state, now| state.cell.coordinators_mut().load_failed(now, reading));
         }
     }
@@ -526,7 +550,8 @@ impl Partition {
             let Some(plan) = self.plan_load(&mut at, end)? else { continue };
             let (records, next) = records_of(&plan.read()?, at)?;
             if next <= at {
-                // An answer from a half-read log would tell consumers that they have no offsets (OF-04).
+                // A coordinator that served from a partly loaded log would tell consumers that they have no
+                // committed offsets (OF-04).
                 return Err(format!("nothing can be read at offset {at}, before the end {end}").into());
             }
             at = planted!(LoadTakesEveryStep, end, next);
@@ -536,13 +561,15 @@ impl Partition {
         Ok(())
     }
 
-    /// Looks at replica and log together, for oracles that compare them (O15, O40).
+    /// Calls `read` with the replica and the log under the lock, for example for oracles that compare them
+    /// (O15, O40).
     pub fn inspect<R>(&self, look: impl FnOnce(&Replica, &Log) -> R) -> Result<R, CellBroken> {
         let state = self.cell.lock()?;
         Ok(look(state.cell.replica(), &state.storage.log))
     }
 
-    /// Looks at the group coordinator that lives here and its log together; `None` if there is none.
+    /// Calls `read` with the partition's group coordinator and its log. Returns `None` if the partition hosts
+    /// no group coordinator.
     pub fn inspect_coordinator<R>(
         &self,
         look: impl FnOnce(&CoordinatorShard<GroupCoordinator>, &Log) -> R,
@@ -551,7 +578,7 @@ impl Partition {
         state.cell.coordinators().get::<GroupCoordinator>().map(|shard| look(shard, &state.storage.log))
     }
 
-    /// Looks at the coordinators that live here and their log together (O24).
+    /// Calls `read` with the coordinators that this partition hosts and their log (O24).
     pub fn inspect_coordinators<R>(
         &self,
         look: impl FnOnce(&Coordinators<()>, &Log) -> R,
@@ -560,8 +587,8 @@ impl Partition {
         Ok(look(state.cell.coordinators(), &state.storage.log))
     }
 
-    /// How many wait for an answer of this partition, and how many for news of it: fetches, and sessions of followers,
-    /// of which one always does (O43).
+    /// Returns the number of waiters for a reply, and the number of watches for new records. Watches belong to
+    /// fetches and to follower sessions; a follower's session always has one (O43).
     pub fn waiting(&self) -> (usize, usize) {
         self.cell.lock().map_or((0, 0), |state| state.waiting())
     }
@@ -575,7 +602,7 @@ impl LogAccess for Partition {
 
 impl Timed for Partition {
     fn due(&self, at: Instant) {
-        // A broken cell has no deadlines.
+        // A cell that has panicked has no deadlines.
         let _ = self.step(|state, now| state.cell.due(now, self.shell.clock.ageing_time(), at));
     }
 }

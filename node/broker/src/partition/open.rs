@@ -1,4 +1,5 @@
-//! From a log directory to a partition that can lead: recovery, and the checkpoint that shortens it.
+//! Opens a partition from its log directory. Recovery replays the log to rebuild the replica's state, and a
+//! checkpoint shortens the replay.
 
 use super::state::State;
 use super::{Partition, Shell};
@@ -19,17 +20,19 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// Why a partition cannot be opened. It stays offline, its files untouched; the node goes on without it.
+/// The reason why a partition cannot be opened. The partition stays offline with its files untouched, and the
+/// node continues without it.
 #[derive(Debug)]
 pub(crate) enum OpenError {
-    /// The log does not open.
+    /// Opening or reading the log failed.
     Log(LogError),
-    /// Its batches contradict each other.
+    /// The log's batches are inconsistent with each other.
     Corrupt(CorruptLog),
 }
 
 impl OpenError {
-    /// Whether what the log holds is wrong, so that another copy of it is the cure; not the device that it is on.
+    /// Whether the log's contents are corrupt, so that a copy from another replica would repair it. Returns
+    /// `false` for failures of the device.
     pub(crate) const fn is_corruption(&self) -> bool {
         matches!(self, Self::Corrupt(_) | Self::Log(LogError::Corrupt(_)))
     }
@@ -64,26 +67,27 @@ impl From<LogError> for OpenError {
     }
 }
 
-/// What a replica derived from its log before `end`. Rebuilt from the log if it is missing or does not fit.
+/// A checkpoint of the state that a replica derived from its log before `end`. If the checkpoint is missing or
+/// does not match the log, the state is rebuilt from the log.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// Where the log began. A crash may bring back what was deleted shortly before it, and the epochs of that are not in
-    /// here.
+    /// The log's start offset when the checkpoint was made. A crash may restore records that were deleted
+    /// shortly before it, and the checkpoint lacks the leader epochs of those records.
     pub start: Offset,
-    /// The log end that it covers.
+    /// The log end offset when the checkpoint was made.
     pub end: Offset,
-    /// The epoch index.
+    /// The leader epoch index.
     pub epochs: Epochs,
-    /// The producer state, as [`Replica::producers_snapshot`] gives it.
+    /// The producer state, as encoded by [`Replica::producers_snapshot`].
     pub producers: Vec<u8>,
-    /// The last batch that it covers.
+    /// Identifies the last batch that the checkpoint covers.
     pub tail: Tail,
-    /// The files that hold its aborted transactions.
+    /// The files that hold the aborted transactions of the checkpoint.
     pub aborted: Vec<AbortedFile>,
 }
 
-/// Tells the log that a snapshot was made of from one that a power cut took back and that grew again since: the
-/// last batch's offset, epoch and checksum.
+/// The base offset, leader epoch and checksum of the last batch that a checkpoint covers. It distinguishes the
+/// checkpointed log from a log that lost its tail in a power loss and has grown again since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
     base_offset: i64,
@@ -92,15 +96,17 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// The batch that ends right before `end`. None without one: then nothing proves that a snapshot fits.
+    /// Returns the fingerprint of the batch that ends right before `end`. Returns `None` if there is no such
+    /// batch, in which case no checkpoint can be verified.
     pub fn of(log: &Log, end: Offset) -> Option<Self> {
-        // An unreadable batch is for the recovery to report, which reads the log then.
+        // Recovery then reads the log, and reports an unreadable batch.
         let header = log.batch_before(end).ok()??;
         Some(Self { base_offset: header.base_offset.0, epoch: header.leader_epoch.0, crc: header.crc })
     }
 }
 
-/// A snapshot as it is stored. Its files of aborted transactions follow; earlier releases wrote none.
+/// The stored form of a [`ReplicaCheckpoint`]. In the encoding, the list of aborted-transaction files follows
+/// it; earlier releases wrote no such list.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: u8,
@@ -114,7 +120,7 @@ struct Stored {
 const SNAPSHOT_VERSION: u8 = 3;
 
 impl Snapshot {
-    /// Its bytes for the node's store of what can be rebuilt.
+    /// Encodes the checkpoint for the node's store of rebuildable state.
     pub fn encode(&self) -> Vec<u8> {
         let epochs = self.epochs.entries().iter().map(|e| (e.epoch.0, e.start.0)).collect();
         let stored = Stored {
@@ -128,7 +134,8 @@ impl Snapshot {
         postcard::to_allocvec(&(stored, &self.aborted)).expect("numbers and bytes always encode")
     }
 
-    /// Reads [`Snapshot::encode`]'s bytes; `None` for anything else.
+    /// Decodes the output of [`ReplicaCheckpoint::encode`]. Returns `None` for invalid bytes or another
+    /// version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut stored, rest) = postcard::take_from_bytes::<Stored>(bytes).ok()?;
         let aborted = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
@@ -147,46 +154,46 @@ impl Snapshot {
     }
 }
 
-/// What it takes to open a partition.
+/// The parameters for opening a partition with [`PartitionOpener::open`].
 #[derive(Debug)]
 pub(crate) struct Opening<'a> {
-    /// Where the logs are.
+    /// The data directory that holds the logs.
     pub(crate) data_dir: &'a DataDir,
-    /// What cells use.
+    /// The node-wide services that the partition will use.
     pub(crate) shell: &'a Arc<Shell>,
-    /// This node.
+    /// The id of this node.
     pub(crate) broker: BrokerId,
     /// The topic's name.
     pub(crate) topic: Arc<str>,
-    /// Topic id and number.
+    /// The topic id and partition index.
     pub(crate) id: TopicPartition,
     /// The topic's effective settings.
     pub(crate) config: Arc<TopicConfig>,
     /// The broker's effective settings.
     pub(crate) broker_config: Arc<BrokerConfig>,
-    /// The last checkpoint, if the store had one.
+    /// The partition's latest checkpoint, if one was stored.
     pub(crate) snapshot: Option<Snapshot>,
-    /// What the metadata say that the object store has.
+    /// The partition's manifest pointer from the metadata, which describes its records in the object store.
     pub(crate) pointer: Option<Pointer>,
-    /// The coordinators that live on the partition, for an internal topic.
+    /// The coordinators that the partition hosts, if it belongs to an internal topic.
     pub(crate) coordinators: Coordinators<()>,
-    /// Whether the log is to be served although it is corrupt: there is no other copy.
+    /// Whether to serve the log even if it is corrupt, because no other copy exists.
     pub(crate) keeps_damaged: bool,
 }
 
-/// An open partition, and what it took.
+/// A newly opened partition, with a report of its recovery.
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) partition: Arc<Partition>,
-    /// What recovery did to its log.
+    /// The changes that recovery made to the log.
     pub(crate) report: RecoveryReport,
-    /// The bytes of those batches whose headers were read to rebuild what the replica derives from them; the records
-    /// themselves are not read.
+    /// The total size of the batches that were replayed to rebuild the replica's state. Only their headers were
+    /// read, not their records.
     pub(crate) replayed_bytes: u64,
 }
 
 impl Opening<'_> {
-    /// Opens the log, or makes it, and rebuilds what the replica derives from it.
+    /// Opens or creates the log, and rebuilds the state that the replica derives from it.
     pub(crate) fn open(self) -> Result<Opened, OpenError> {
         let now = self.shell.clock.now();
         let log_config = settings::log_config(&self.config, &self.broker_config, self.id);
@@ -200,7 +207,7 @@ impl Opening<'_> {
         let (recovery, replayed_bytes) = loop {
             match replay(self.snapshot.as_ref(), &mut log) {
                 Err(OpenError::Log(LogError::Corrupt(suspect))) if self.keeps_damaged => {
-                    // Read again without what cannot be read.
+                    // Record the damage, and replay again without the unreadable range.
                     let Some(damage) = log.examine(&suspect) else {
                         return Err(LogError::Corrupt(suspect).into());
                     };
@@ -210,7 +217,7 @@ impl Opening<'_> {
             }
         };
         let mut recovered = recovery.finish(log.flushed_through(), log.log_start());
-        // Compaction may have emptied the tail: the end is the log's to know (ST-10).
+        // Compaction may have removed the last batches, so only the log knows its end offset (ST-10).
         recovered.log_end = log.end();
         let settings = settings::replica_settings(&self.config, &self.broker_config);
         let replica = Replica::new(self.id, self.broker, settings, recovered);
@@ -241,7 +248,8 @@ impl Opening<'_> {
     }
 }
 
-/// What the replica derives from its log, and the bytes of the batches that it took.
+/// Rebuilds the replica's state from the checkpoint and the log. Also returns the total size of the replayed
+/// batches.
 fn replay(snapshot: Option<&Snapshot>, log: &mut Log) -> Result<(Recovery, u64), OpenError> {
     let (mut recovery, from) = begin(snapshot, log);
     let mut replayed_bytes = 0;
@@ -257,7 +265,7 @@ fn replay(snapshot: Option<&Snapshot>, log: &mut Log) -> Result<(Recovery, u64),
     Ok((recovery, replayed_bytes))
 }
 
-/// The producer state of a whole log, derived from it (O15).
+/// Derives the producer state by scanning the entire log (O15).
 pub(super) fn producers_of(log: &Log) -> Result<Producers, OpenError> {
     let mut recovery = Recovery::from_log_start(log.log_start());
     if log.log_start() < log.end() {
@@ -269,17 +277,20 @@ pub(super) fn producers_of(log: &Log) -> Result<Producers, OpenError> {
     Ok(recovery.finish(log.flushed_through(), log.log_start()).producers)
 }
 
-/// Where to begin reading: behind the checkpoint if it fits the log, else at the log's start.
+/// Returns the initial recovery state and the offset at which replay starts: the end of the checkpoint if it
+/// matches the log, otherwise the log start offset.
 fn begin(snapshot: Option<&Snapshot>, log: &mut Log) -> (Recovery, Offset) {
     let log_start = log.log_start();
     let resumed = snapshot.and_then(|snapshot| resume(snapshot, log));
     resumed.unwrap_or_else(|| (Recovery::from_log_start(log_start), log_start))
 }
 
-/// What a checkpoint knows, and where to read on; `None` unless it fits the log.
+/// Returns the recovery state in a checkpoint and the offset at which replay continues, or `None` if the
+/// checkpoint does not match the log.
 pub(super) fn resume(snapshot: &Snapshot, log: &mut Log) -> Option<(Recovery, Offset)> {
     let log_start = log.log_start();
-    // A checkpoint of more than the log holds, or of another batch, was made before a power cut took the tail.
+    // A checkpoint that ends beyond the log, or with a different batch, predates a power loss that dropped the
+    // log's tail.
     if snapshot.end > log.end() || snapshot.end < log_start || !fits(snapshot, log) {
         return None;
     }
@@ -294,7 +305,8 @@ pub(super) fn resume(snapshot: &Snapshot, log: &mut Log) -> Option<(Recovery, Of
     Some((Recovery::from_checkpoint(log_start, end, snapshot.epochs.clone(), (producers, end)), end))
 }
 
-/// Whether the log still holds the batch that the snapshot ends with, and does not begin before it.
+/// Whether the log still contains the checkpoint's last batch, and does not start before the checkpoint's start
+/// offset.
 fn fits(snapshot: &Snapshot, log: &Log) -> bool {
     let is_of_tail = Tail::of(log, snapshot.end) == Some(snapshot.tail);
     guard!(SnapshotFitsLog, is_of_tail && snapshot.start <= log.log_start())
@@ -311,7 +323,7 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1_000);
 
-    /// Three records, the first of leader epoch 1 and the others of 2.
+    /// Creates a log with three records: the first in leader epoch 1, and the others in epoch 2.
     fn log(path: &std::path::Path) -> Log {
         let dir = DataDir::of_a_test(path);
         let id = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
@@ -338,20 +350,21 @@ mod tests {
 
             let producers = Producers::new().snapshot(end);
             let made = Snapshot { aborted: Vec::new(), start: Offset(start), end, epochs, producers, tail };
-            Snapshot::decode(&made.encode()).expect("its own bytes")
+            Snapshot::decode(&made.encode()).expect("the encoding round-trips")
         };
         let (_, from) = begin(Some(&snapshot(0, &[(1, 0), (2, 1)])), &mut log);
-        assert_eq!(from, log.end(), "it covers everything");
-        // Records 0 and 1 were deleted when it was made; the crash came before that was noted.
+        assert_eq!(from, log.end(), "the checkpoint covers the entire log");
+        // Records 0 and 1 had been deleted when the checkpoint was made, but a crash came before the deletion
+        // was persisted.
         let (_, from) = begin(Some(&snapshot(2, &[(2, 2)])), &mut log);
-        assert_eq!(from, Offset(0), "the epochs of records 0 and 1 are to be read from the log");
+        assert_eq!(from, Offset(0), "the epochs of records 0 and 1 must be read from the log");
     }
 
     #[test]
     fn the_markers_of_a_log_tell_how_its_transactions_ended() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut log = log(dir.path());
-        // From offset 3 on: three producers begin, 7 aborts, 8 commits.
+        // From offset 3 on, three producers begin transactions. Producer 7 aborts, and producer 8 commits.
         for (producer, marker) in [(7, None), (8, None), (9, None), (7, Some(0)), (8, Some(1))] {
             let builder = Builder::new(Codec::None).transactional();
             let builder = builder.idempotent(ProducerId(producer), ProducerEpoch(0), Sequence(0));

@@ -1,7 +1,8 @@
-//! What clients read of a partition: records by offset, and offsets by time.
+//! Client reads from a partition: records by offset (Fetch), and offsets by timestamp (ListOffsets).
 //!
-//! Offsets before the replica's local start are cold. The cell's lock gives only the way to them ([`ColdLog`]), and the node's
-//! [`ColdReader`](crate::tiering::ColdReader) reads them, now or later.
+//! Offsets below the replica's local start offset are cold: only the object store has them. Under the cell's
+//! lock, a reader obtains just a description of the cold part of the log ([`ColdLog`]). The node's
+//! [`ColdReader`](crate::tiering::ColdReader) then reads the records, immediately or asynchronously.
 
 use super::{OFFLINE, Partition, Waiter};
 use crate::storage::log::{LogAccess, LogError, ReadPlan, TimestampOffset};
@@ -15,21 +16,22 @@ use highwater_tier::cold::{
     Batches, ColdLog, Found, Goal, ReaderId, TimeSearch, TimedRecord, Unread, Wanted,
 };
 
-/// How often a search by time begins again because segments have left the disk under it.
+/// The maximum number of attempts at a search by timestamp. A search restarts if uploaded segments are removed
+/// from the disk while it runs.
 const SEARCHES_MAX: usize = 4;
 
-/// What a fetch got of one partition.
+/// The result of a fetch from one partition, with the location of the records to send.
 #[derive(Debug)]
 pub struct Fetched {
-    /// What the reader may know of the partition.
+    /// The partition's offsets, such as the high watermark, that the reader may see.
     pub bounds: FetchBounds,
-    /// The stretches of segment files to send.
+    /// The ranges of segment files to send.
     pub plan: ReadPlan,
-    /// The transactions in them that a reader of committed records has to skip.
+    /// The aborted transactions in the fetched range, which a `read_committed` consumer must skip.
     pub aborted: Vec<Aborted>,
-    /// A replica that is nearer to the consumer, which is to ask there instead (KIP-392).
+    /// A replica closer to the consumer, from which the consumer should fetch instead (KIP-392).
     pub preferred: Option<BrokerId>,
-    /// The way to the records if only the object store has them. The plan is empty then.
+    /// The cold part of the log, if only the object store has the requested records. `plan` is then empty.
     pub cold: Option<Box<ColdLog>>,
 }
 
@@ -39,23 +41,23 @@ impl Fetched {
     }
 }
 
-/// The answer to ListOffsets for one partition.
+/// The result of ListOffsets for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// The record's timestamp, −1 for special ones and for none.
+    /// The record's timestamp, or −1 if the request used a special timestamp or no record matched.
     pub timestamp: Timestamp,
-    /// The offset, −1 for none.
+    /// The offset, or −1 if no record matched.
     pub offset: Offset,
     /// The leader epoch of the offset.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Why an offset is not listed.
+/// The reason why [`Partition::list_offset`] returned no offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unlisted {
-    /// The object store is being asked: see [`Partition::watch_store`].
+    /// A read from the object store is in flight. Wait with [`Partition::watch_store`], then retry.
     Later(Goal),
-    /// The client gets this error.
+    /// The lookup failed with this error code for the client.
     Failed(ErrorCode),
 }
 
@@ -76,8 +78,8 @@ impl From<Unread> for Unlisted {
 }
 
 impl Partition {
-    /// What may be read, and where it lies: at most `bytes_max` bytes, or one whole batch if that is larger and
-    /// `is_first_whole` (KIP-74). The batches are checked, which may take as long as a disk takes.
+    /// Plans a fetch of at most `bytes_max` bytes. With `at_least_one_batch`, the first batch is included even
+    /// if it is larger (KIP-74). Verifies the batches, so the call may block on the disk.
     pub fn fetch(
         &self,
         from: FetchFrom,
@@ -90,7 +92,7 @@ impl Partition {
         })
     }
 
-    /// As [`Partition::fetch`], but the caller has to check the plan before it sends anything.
+    /// Like [`Partition::fetch`], but the caller must verify the plan's batches before it sends them.
     pub(crate) fn fetch_unchecked(
         &self,
         from: FetchFrom,
@@ -100,7 +102,8 @@ impl Partition {
         self.reading(|| self.plan_fetch(from, bytes_max, is_first_whole))
     }
 
-    /// The outer error is the replica's, the inner one the log's.
+    /// Plans a fetch without verifying the batches. The outer error comes from the replica, and the inner error
+    /// from the log.
     fn plan_fetch(
         &self,
         from: FetchFrom,
@@ -119,20 +122,21 @@ impl Partition {
         let (end, aborted) = replica.aborted_for(from, &bounds);
         let mut plan = state.storage.log.read(from.offset, bytes_max, end, is_first_whole);
         if matches!(plan, Err(LogError::OutOfRange { .. })) && replica.pointer().is_tiered() {
-            // The replica has the offset, and its files are about to follow. OFFSET_OUT_OF_RANGE would reset the client.
+            // The replica has the offset, but its files have not caught up yet. OFFSET_OUT_OF_RANGE would make
+            // the client reset its position.
             return Err(OFFLINE);
         }
         drop(state);
         if let Ok(plan) = &mut plan
             && end < bounds.end
         {
-            // Waiting would not make this answer longer.
+            // Waiting would not make this response any larger.
             plan.bytes_there = plan.bytes_there.max(bytes_max);
         }
         Ok(plan.map(|plan| Fetched { bounds, plan, aborted, preferred: None, cold: None }))
     }
 
-    /// Reads cold records for a client's fetch.
+    /// Reads records from the object store for a client's fetch.
     pub(crate) fn fetch_cold(
         &self,
         reader: ReaderId,
@@ -143,17 +147,18 @@ impl Partition {
         self.shell.cold.with(|reads, now| reads.fetch(now, reader, log, asked, limit))
     }
 
-    /// Reads cold records.
+    /// Reads a range of records from the object store.
     pub(crate) fn read_cold(&self, log: &ColdLog, wanted: &Wanted) -> Result<Batches, Unread> {
         self.shell.cold.with(|reads, now| reads.read(now, log, wanted))
     }
 
-    /// The part of the log that only the object store has.
+    /// Returns the part of the log that only the object store has, or `None` if there is no such part.
     pub(crate) fn cold_log(&self) -> Result<Option<ColdLog>, ErrorCode> {
         Ok(self.inspect(|replica, _| ColdLog::of(replica))?)
     }
 
-    /// When the cold record at `offset` was written at the latest. It costs no request for a piece.
+    /// Returns an upper bound on the time at which the cold record at `offset` was written. Needs no request
+    /// for a chunk.
     pub(crate) fn cold_written_at(&self, log: &ColdLog, offset: Offset) -> Result<Option<Timestamp>, Unread> {
         let found = self.shell.cold.with(|reads, now| reads.find(now, log, Goal::WrittenAt(offset)))?;
         Ok(match found {
@@ -162,7 +167,8 @@ impl Partition {
         })
     }
 
-    /// Sets the watch that the cell of a fetch asks for.
+    /// Registers a watch for the condition that a fetch waits for: new records, or a response from the object
+    /// store.
     pub(crate) fn watch_for(
         &self,
         awaited: Awaited,
@@ -175,7 +181,7 @@ impl Partition {
         }
     }
 
-    /// Calls `waiter` once when the read with this goal no longer waits for the object store, or earlier.
+    /// Wakes `waiter` once, at the latest when the cold read for `goal` no longer waits for the object store.
     pub(crate) fn watch_store(&self, goal: Goal, waiter: Waiter) -> Result<Token, ErrorCode> {
         let token = self.step(|state, now| {
             let token = state.cell.token();
@@ -187,25 +193,27 @@ impl Partition {
         Ok(token)
     }
 
-    /// The store's answer may have come between a read and its watch.
+    /// Wakes the partition's object store waiters unless the read for `goal` is still pending. This covers a
+    /// response that arrives between a read and the registration of its watch.
     pub(crate) fn wake_if_answered(&self, goal: Goal) {
         if !self.shell.cold.with(|reads, _| reads.is_waiting(self.id, goal)) {
             self.store_answered();
         }
     }
 
-    /// Wakes those who wait for the object store.
+    /// Wakes all waiters of this partition that wait for the object store.
     pub(crate) fn store_answered(&self) {
-        // Nobody waits at a broken cell.
+        // A cell that has panicked has no waiters.
         let _ = self.step(|state, now| state.cell.input(now, Input::StoreAnswered));
     }
 
-    /// Drops what the node's cache has of this partition, whose offsets may come to stand for other records.
+    /// Evicts this partition from the node's cache of cold reads, because its offsets may later refer to
+    /// different records.
     pub(super) fn forget_cold(&self) {
         self.shell.cold.with(|reads, now| reads.forget(now, self.id));
     }
 
-    /// Calls `waiter` once when there is something to read beyond `beyond`, or the partition's state changes.
+    /// Wakes `waiter` once, when records after `beyond` become readable or the partition's state changes.
     pub fn watch(&self, beyond: Offset, isolation: Isolation, waiter: Waiter) -> Result<Token, ErrorCode> {
         let token = self.step(|state, now| {
             let token = state.cell.token();
@@ -216,14 +224,15 @@ impl Partition {
         Ok(token)
     }
 
-    /// Whoever waits under this token has gone.
+    /// Removes the waiter that is registered under `token`, because its requester no longer waits.
     pub fn forget(&self, token: Token) {
-        // A broken cell has forgotten already.
+        // A cell that has panicked has no waiters.
         let _ = self.step(|state, now| state.cell.forget(now, token));
     }
 
-    /// Answers ListOffsets: a timestamp or one of its special values. A search by time may take as long as a disk takes, but
-    /// does not hold the lock meanwhile. After [`Unlisted::Later`] the caller comes again with the same `search`.
+    /// Looks up the offset for a timestamp or a special timestamp value (ListOffsets). A search by time may
+    /// block on the disk, but does not hold the lock meanwhile. After [`ListOffsetError::Pending`], the caller
+    /// retries with the same `search`.
     pub(crate) fn list_offset(
         &self,
         timestamp: i64,
@@ -244,8 +253,9 @@ impl Partition {
                 ListedOffset::LookupMaxTimestamp { end } => (None, end),
             };
             let found = self.find_record(time, cold.as_ref(), search)?;
-            // A cell that broke during the search has shown no more segments, which is not the same as no record. Nor has the
-            // search seen the segments that have left the disk meanwhile.
+            // If the cell panicked during the search, the search saw no further segments, which does not mean
+            // that no record matches. The search also missed any segments that were removed from the disk
+            // meanwhile.
             let cold_end = self.cold_log()?.map(|log| log.end);
             let is_cold = found.is_some_and(|found| cold.is_some_and(|log| found.offset < log.end));
             if (is_cold && time.is_some()) || cold_end <= cold.map(|log| log.end) {
@@ -264,7 +274,8 @@ impl Partition {
         Err(OFFLINE.into())
     }
 
-    /// The first record at or after `time`; without one, the first with the largest timestamp.
+    /// Finds the first record with a timestamp at or after `time`. If `time` is `None`, finds the first record
+    /// with the largest timestamp.
     fn find_record(
         &self,
         time: Option<Timestamp>,

@@ -1,4 +1,5 @@
-//! A partition's part in replication: as a leader it serves followers, as a follower it takes what its leader answers.
+//! The replication methods of a partition. As leader, the partition serves follower fetches; as follower, it
+//! applies the leader's fetch responses.
 
 use super::waiter::Waiter;
 use super::{OFFLINE, Partition, state::State};
@@ -10,8 +11,8 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::replica::{Copied, FollowerFetch, Input, Replicated, Role};
 
 impl Partition {
-    /// Serves a follower: notes its progress if the fetch is new, then reads. If there is nothing to read, `watch` is
-    /// left behind and called once there is.
+    /// Serves a follower's fetch: records the follower's progress if the fetch is new, then plans the read. If
+    /// there is nothing to read, registers `watch`, which fires when records arrive.
     pub fn serve_follower(
         &self,
         fetch: &FollowerFetch,
@@ -37,49 +38,49 @@ impl Partition {
         }
     }
 
-    /// Takes what the leader answered to this replica's fetch.
+    /// Applies the leader's response to this follower's fetch.
     pub fn replicate(&self, replicated: Replicated) -> Result<Delivered, CellBroken> {
         self.under_lock(|state, now, deliveries| state.replicate(now, replicated, deliveries))
     }
 
-    /// Takes a mirror's change of the log.
+    /// Applies a mirror's change to the log.
     pub(crate) fn copy(&self, copied: Copied) {
-        // A broken cell leads nothing.
+        // A cell that has panicked is no longer a leader.
         let _ = self.step(|state, now| state.cell.input(now, Input::Copy(copied)));
     }
 
-    /// Takes which of the replicas' brokers are fenced or about to stop.
+    /// Tells the replica which brokers of the replica set are fenced or shutting down.
     pub(crate) fn inactive(&self, brokers: Vec<BrokerId>) -> Result<(), CellBroken> {
         self.step(|state, now| state.cell.input(now, Input::Inactive(brokers)))
     }
 
-    /// Takes the controller's answer to a proposed ISR.
+    /// Passes the controller's reply to an ISR proposal to the replica.
     pub(crate) fn isr_answered(&self, answer: Input) {
-        // A broken cell leads nothing.
+        // A cell that has panicked is no longer a leader.
         let _ = self.step(|state, now| state.cell.input(now, answer));
     }
 
-    /// Who may serve a consumer at `offset`, with the end that each has (KIP-392).
+    /// Returns the replicas that may serve a consumer at `offset`, each with its log end offset (KIP-392).
     pub(crate) fn read_replicas(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
         self.cell.lock().map(|state| state.cell.replica().read_replicas(offset)).unwrap_or_default()
     }
 }
 
-/// How the replicas of a partition are, as its leader sees them.
+/// The replication statistics of a partition, as seen by its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderView {
-    /// How many replicas there are.
+    /// The number of replicas.
     pub replicas: usize,
-    /// How many of them are in sync.
+    /// The number of in-sync replicas.
     pub isr: usize,
-    /// `min.insync.replicas`.
+    /// The topic's `min.insync.replicas`, capped at the number of replicas.
     pub min_isr: usize,
-    /// By how many records the last of the followers that were heard of is behind.
+    /// The lag, in records, of the slowest follower whose position the leader knows.
     pub lag_records_max: i64,
 }
 
 impl Partition {
-    /// How the replicas are; `None` on a follower.
+    /// Returns the partition's replication statistics, or `None` unless this replica is the leader.
     pub fn leader_view(&self) -> Option<LeaderView> {
         let state = self.cell.lock().ok()?;
         let Role::Leader(leader) = state.cell.replica().role() else { return None };

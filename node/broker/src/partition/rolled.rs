@@ -1,12 +1,12 @@
-//! The partitions that wait for a checkpoint.
+//! The queue of partitions that need a checkpoint because they rolled a segment.
 
 use super::Partition;
 use crate::runtime::background::Bell;
 use highwater_core::sync::Mutex;
 use std::sync::Weak;
 
-/// The partitions that finished a segment since their last checkpoint, and the housekeeper's bell. As in Kafka,
-/// such a partition gets its checkpoint soon: the next start then replays the active segment only.
+/// The queue of partitions that rolled a segment since their last checkpoint. As in Kafka, the maintenance
+/// worker checkpoints them promptly, so that the next start replays only the active segment.
 #[derive(Debug, Default)]
 pub struct Rolled {
     partitions: Mutex<Vec<Weak<Partition>>>,
@@ -14,28 +14,29 @@ pub struct Rolled {
 }
 
 impl Rolled {
-    /// None yet.
+    /// Creates an empty queue.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What wakes the housekeeper.
+    /// Returns the notifier that wakes the maintenance worker.
     pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 
-    /// Puts a partition on the list. Its cell sees to it that it is there once.
+    /// Enqueues a partition and wakes the maintenance worker. The partition ensures that it is enqueued at most
+    /// once.
     pub fn push(&self, partition: Weak<Partition>) {
         self.partitions.lock().push(partition);
         self.bell.ring();
     }
 
-    /// Takes the list.
+    /// Removes and returns all enqueued partitions.
     pub(crate) fn take(&self) -> Vec<Weak<Partition>> {
         std::mem::take(&mut self.partitions.lock())
     }
 
-    /// Whether nobody is on the list.
+    /// Whether no partition is enqueued.
     pub(crate) fn is_empty(&self) -> bool {
         self.partitions.lock().is_empty()
     }

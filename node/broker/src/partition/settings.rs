@@ -1,6 +1,7 @@
-//! A topic's effective settings, cut to the measure of those who follow them: validation, log, replica.
+//! Converts effective topic and broker settings into the configurations of individual components: batch
+//! validation, the log, the replica, the coordinators and the metadata quorum.
 //!
-//! Not where settings come from or win over each other: that is `highwater_core::config`.
+//! The sources of settings and their precedence are handled in `highwater_core::config`.
 
 use crate::controller::SnapshotConfig;
 use crate::storage::log::LogConfig;
@@ -17,20 +18,21 @@ use highwater_core::replica;
 use highwater_core::time::Timestamp;
 use std::time::Duration;
 
-/// The most that one segment reserves ahead.
+/// The maximum number of bytes that a segment preallocates.
 const PREALLOCATE_BYTES: u32 = 16 << 20;
 
-/// `local.retention.bytes` makes no segment smaller than this.
+/// The lower bound on the segment size that is derived from `local.retention.bytes` for a tiered topic.
 const TIERED_SEGMENT_BYTES_MIN: u32 = 16 << 20;
 
-/// The time-outs and sizes of the metadata quorum, which only file, environment and command line can set.
+/// Builds the timeouts and size limits of the metadata quorum. Only the static configuration (file, environment
+/// and command line) can set them.
 pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
     let defaults = QuorumConfig::default();
     let millis = |name: &str, default: Duration| {
         let set = fixed.get(name).and_then(|value| value.trim().parse().ok());
         set.filter(|ms| *ms > 0).map_or(default, Duration::from_millis)
     };
-    // A larger answer would keep the quorum's other messages waiting.
+    // The default is also the maximum, because a larger reply would delay the quorum's other messages.
     let bytes = |name: &str, default: usize| {
         let set = fixed.get(name).and_then(|value| value.trim().parse().ok());
         set.map_or(default, |bytes: usize| bytes.clamp(1, default))
@@ -39,7 +41,8 @@ pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
     QuorumConfig {
         election_timeout: millis("controller.quorum.election.timeout.ms", defaults.election_timeout),
         fetch_timeout,
-        // Answers are signs of life: several must fit the time after which a leader counts as lost.
+        // Fetch replies act as heartbeats, so several must fit into the timeout after which the leader is
+        // considered lost.
         fetch_wait_max: defaults.fetch_wait_max.min(fetch_timeout / 5),
         fetch_bytes_max: bytes("controller.quorum.fetch.max.bytes", defaults.fetch_bytes_max),
         snapshot_piece_bytes_max: bytes(
@@ -50,7 +53,8 @@ pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
     }
 }
 
-/// When snapshots of the metadata are taken, which only file, environment and command line can set.
+/// Builds the thresholds that trigger metadata snapshots. Only the static configuration (file, environment and
+/// command line) can set them.
 pub(crate) fn snapshot_config(fixed: &ConfigMap) -> SnapshotConfig {
     let value = |name: &str| {
         let default = BROKER.definition(name).and_then(|definition| definition.default);
@@ -64,13 +68,14 @@ pub(crate) fn snapshot_config(fixed: &ConfigMap) -> SnapshotConfig {
     }
 }
 
-/// The rules for batches of a request of this version that arrive now.
+/// Returns the validation rules for batches that arrive at `now` in a produce request of version
+/// `produce_version`.
 pub(crate) fn batch_rules(topic: &TopicConfig, now: Timestamp, produce_version: i16) -> Rules {
-    // zstd came with version 7 (KIP-110)
+    // Produce version 7 introduced zstd (KIP-110).
     Rules { takes_zstd: produce_version >= 7, ..topic.batch_rules(now) }
 }
 
-/// The settings of a partition's log.
+/// Builds the configuration of a partition's log.
 pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: TopicPartition) -> LogConfig {
     let compact = topic.cleanup_policy.compact;
     let lag_ms_max = topic.compaction_lag_ms_max.unwrap_or(i64::MAX);
@@ -95,17 +100,20 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
     }
 }
 
-/// Segments leave a disk whole. So that `local.retention.bytes` also means something beside the default `segment.bytes` of 1 GiB,
-/// a segment of a tiered topic is a quarter of it at most.
+/// Returns the topic's effective segment size. Only entire segments are removed from disk, so a tiered topic's
+/// segments are limited to a quarter of `local.retention.bytes`. Otherwise the default `segment.bytes` of 1 GiB
+/// would make that setting ineffective.
 fn segment_bytes(topic: &TopicConfig) -> u32 {
     let local_bytes = topic.tiering.local_retention.size_bytes_max.filter(|_| topic.is_tiered());
     let quarter = local_bytes.and_then(|bytes| u32::try_from(bytes / 4).ok());
-    // A batch has to fit a segment.
+    // A batch must fit into a segment.
     let least = TIERED_SEGMENT_BYTES_MIN.max(as_u32(topic.message_bytes_max));
     as_u32(topic.segment_bytes).min(quarter.map_or(u32::MAX, |bytes| bytes.max(least)))
 }
 
-/// A node without the store's settings waits for its backup, too. If it led, the backup would follow its shorter log later.
+/// Returns when a replica of the topic restores its log from the backup. The policy also applies on a node
+/// without object store settings: if such a node led without waiting for its backup, the backup would later be
+/// replaced by the node's shorter log.
 const fn backup_use(topic: &TopicConfig) -> replica::BackupUse {
     if topic.mirror.is_some() {
         replica::BackupUse::None
@@ -116,7 +124,7 @@ const fn backup_use(topic: &TopicConfig) -> replica::BackupUse {
     }
 }
 
-/// The settings that the replica machine itself follows.
+/// Builds the settings of the replica state machine.
 pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::Settings {
     replica::Settings {
         min_isr: planted!(MinIsrAsSet, 1, usize::try_from(topic.insync_replicas_min).unwrap_or(1)),
@@ -139,7 +147,7 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
     }
 }
 
-/// What the coordinators on an internal topic are set to.
+/// Builds the configuration of the coordinators that an internal topic hosts.
 pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> CoordinatorConfig {
     let millis = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     let append_bytes_max = usize::try_from(topic.message_bytes_max).unwrap_or(0);
@@ -166,8 +174,9 @@ pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> Coordin
     CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group, transaction }
 }
 
-/// `segment.jitter.ms` keeps the partitions of a topic from rolling all at once. Kafka draws it; here it follows
-/// from the partition's identity, so that a run can be replayed.
+/// Returns the partition's jitter for `segment.jitter.ms`, which keeps the partitions of a topic from rolling
+/// simultaneously. Kafka picks the jitter at random; Highwater derives it from the partition's id, so that
+/// simulation runs are reproducible.
 fn jitter_ms(ms_max: i64, partition: TopicPartition) -> i64 {
     if ms_max <= 0 {
         return 0;
@@ -178,7 +187,7 @@ fn jitter_ms(ms_max: i64, partition: TopicPartition) -> i64 {
 }
 
 fn billionths(ratio: f64) -> u32 {
-    // Validated to lie between 0 and 1.
+    // The setting was validated to lie between 0 and 1.
     (ratio.clamp(0.0, 1.0) * 1e9).round() as u32
 }
 

@@ -1,4 +1,5 @@
-//! What lies behind a partition's lock: the cell that decides, and the log that it decides about.
+//! The state that a partition's lock protects: the cell, which makes the decisions, and the log on which it
+//! operates.
 
 use super::open;
 use super::storage::Storage;
@@ -12,14 +13,14 @@ use highwater_core::replica::{Input, LostRange, Offline, Replica, Replicated, Ro
 use highwater_core::time::Now;
 use std::io;
 
-/// A partition's cell with its log.
+/// A partition's cell and log, which the partition's lock protects.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) cell: Cell<Waiter, ()>,
     pub(super) storage: Storage,
-    /// The log end at the last checkpoint.
+    /// The log end offset at the last checkpoint, or −1 to force a new checkpoint.
     snapshot_end: Offset,
-    /// The lost offsets that the node knows of.
+    /// The ranges of lost offsets that were last reported to the node.
     lost: Vec<LostRange>,
 }
 
@@ -29,19 +30,20 @@ impl State {
         Self { cell, storage: Storage::new(log), snapshot_end: Offset(-1), lost: Vec::new() }
     }
 
-    /// How many wait for an answer, and how many for news.
+    /// Returns the number of waiters for a reply, and the number of fetch watches.
     pub(super) fn waiting(&self) -> (usize, usize) {
         self.cell.waiting(|waiter| matches!(waiter, Waiter::Fetch(..)))
     }
 
-    /// Carries out what follows from the inputs so far.
+    /// Runs the cell until it has carried out all effects of the inputs so far. Collects replies and wake-ups
+    /// in `deliveries`.
     pub(super) fn run(&mut self, now: Now, deliveries: &mut Deliveries) {
         self.cell.run(now, &mut self.storage, deliveries);
         #[cfg(debug_assertions)]
         self.cell.assert_invariants();
     }
 
-    /// Takes a leader's answer, and carries out what follows.
+    /// Applies the leader's fetch response to this follower, and carries out the resulting effects.
     pub(super) fn replicate(
         &mut self,
         now: Now,
@@ -54,7 +56,8 @@ impl State {
         delivered
     }
 
-    /// The log start was noted.
+    /// Tells the replica that the flusher has persisted the log start offset in `note`, if the log confirms
+    /// that.
     pub(super) fn start_kept(&mut self, now: Now, note: &StartNote) {
         if self.storage.log.is_start_kept(note) {
             self.cell.input(now, Input::LogStartKept { through: note.start });
@@ -72,16 +75,16 @@ impl State {
         }
     }
 
-    /// The outcome of an append that a slow disk owed.
+    /// Passes the result of an asynchronous append on a slow disk to the log and the cell.
     pub(super) fn appended(&mut self, now: Now, id: OpId, result: io::Result<()>) {
         let outcome = self.storage.completed(id, result);
         self.cell.appended(now, outcome);
     }
 
-    /// Which offsets are lost, if that has changed.
+    /// Returns the ranges of lost offsets if they have changed since the last call.
     pub(super) fn take_lost(&mut self) -> Option<&[LostRange]> {
         let replica = self.cell.replica();
-        // The replica ends before its log is deleted, and may take no step behind that.
+        // The replica is removed before its log is deleted, and no further step may follow the deletion.
         let is_removed = matches!(replica.role(), Role::Offline(Offline::Deleted));
         let is_served = !self.cell.has_failed() && !is_removed && !self.storage.log.is_deleted();
         let lost = if is_served { replica.lost().ranges() } else { &[] };
@@ -92,7 +95,8 @@ impl State {
         Some(&self.lost)
     }
 
-    /// The producer state and epochs as of the log's end.
+    /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Also saves a copy for
+    /// truncations if one is due.
     pub(super) fn snapshot(&mut self) -> Option<open::Snapshot> {
         let replica = self.cell.replica();
         let producers = replica.producers_snapshot()?;
@@ -102,19 +106,21 @@ impl State {
         let aborted = self.storage.log.save_aborted(replica.producers().aborted());
         let aborted = aborted.inspect_err(|error| tracing::warn!(%error, "a checkpoint was not stored; the next start reads more of the log")).ok()?;
         let snapshot = open::Snapshot { start, end, epochs, producers, tail, aborted };
-        // A promoted leader forgets the producers of a mirror's source before its log shows that. A cut has to bring them back.
+        // A promoted leader drops the producers of the mirror's source before its log records the promotion.
+        // Save no copy in between, because a truncation must restore those producers.
         if replica.producers().are_own() == is_promoted(self.storage.log.epoch_last()) {
             self.storage.producer_snapshots.offer(&self.storage.log, &snapshot, replica.high_watermark());
         }
         Some(snapshot)
     }
 
-    /// The last checkpoint no longer fits, although the log has not grown.
+    /// Forces a new checkpoint, because the last checkpoint is outdated although the log has not grown.
     pub(super) const fn outdate_snapshot(&mut self) {
         self.snapshot_end = Offset(-1);
     }
 
-    /// Whether the log has grown since the last checkpoint.
+    /// Returns whether the log end offset has changed since the last checkpoint, and records the current offset
+    /// as checkpointed.
     pub(super) fn take_snapshot_due(&mut self) -> bool {
         let end = self.cell.replica().log_end();
         self.storage.roll_heeded();

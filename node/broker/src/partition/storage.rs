@@ -1,4 +1,5 @@
-//! A partition's log with what the flusher and the housekeeper are to know of it.
+//! Adapts a partition's log to the cell's log trait, and tracks the work that the log needs from the flusher
+//! and the maintenance worker.
 
 use crate::storage::disk::{OpId, Submitted};
 use crate::storage::log::{Appended, FlushJob, FlushScope, Log, LogError, StartNote};
@@ -13,46 +14,49 @@ use super::OpenError;
 use super::cut::{self, ProducerSnapshots};
 use super::tier::TierState;
 
-/// A partition's log, and the work that it needs from the flusher and the housekeeper.
+/// A partition's log, and the work that the log needs from the flusher and the maintenance worker.
 ///
-/// Each of those workers has a list of cells. The flags here make sure that a cell is on each list once at most.
+/// Each of those workers has queues of partitions. The flags in this struct ensure that a partition is in each
+/// queue at most once.
 #[derive(Debug)]
 pub(super) struct Storage {
     pub(super) log: Log,
-    /// An append that the disk has not finished, and for which no task waits yet.
+    /// An append that the disk has not completed, and that no task is awaiting yet.
     owed: Option<OpId>,
-    /// A flush of everything is asked for and not yet on the flusher's list.
+    /// A flush of the entire log was requested and has not been passed to the flusher yet.
     is_flush_asked: bool,
-    /// The same for a flush of the finished segments. After it, recovery reads only the active segment.
+    /// A flush of only the sealed segments was requested and has not been passed to the flusher yet. After that
+    /// flush, recovery reads only the active segment.
     is_seal_asked: bool,
-    /// What the flusher must sync when it comes to this cell.
+    /// The part of the log that the flusher must sync when it processes this partition.
     flush_scope: FlushScope,
-    /// The cell is on the flusher's list.
+    /// The partition is in the flusher's queue of logs to sync.
     is_flush_listed: bool,
-    /// A follower's log start offset has moved, and the flusher must write it to disk.
+    /// A follower's log start offset has advanced, and the flusher must persist it.
     is_start_asked: bool,
-    /// The cell is on the flusher's list for that.
+    /// The partition is in the flusher's queue of log start offsets to persist.
     is_start_listed: bool,
-    /// A segment was finished since the last checkpoint, and the housekeeper must be told.
+    /// A segment was rolled since the last checkpoint, and the maintenance worker must be notified.
     is_roll_untold: bool,
-    /// The cell is on the housekeeper's list.
+    /// The partition is in the maintenance worker's queue of partitions that rolled a segment.
     is_roll_listed: bool,
-    /// A truncation has found damaged records, and the node must be told.
+    /// A truncation found damaged records, and the node must be notified.
     is_damage_untold: bool,
-    /// What was appended since the housekeeper last began to move the recovery point.
+    /// The bytes appended since the maintenance worker last started to advance the recovery point.
     pub(super) unmarked_bytes: u64,
-    /// The housekeeper watches this log until it is quiet and flushed.
+    /// The maintenance worker watches this log until the log is idle and flushed.
     pub(super) is_growth_listed: bool,
-    /// Where a cut begins to read.
+    /// The snapshots from which the producer state is rebuilt after a truncation.
     pub(super) producer_snapshots: ProducerSnapshots,
-    /// The turns of the uploader.
+    /// The scheduling state of the partition's uploader.
     pub(super) tier: TierState,
 }
 
 impl Storage {
     pub(super) fn new(log: Log) -> Self {
         Self {
-            // What recovery has read, the next start would read again.
+            // Count the unflushed bytes that recovery has just read, because the next start would read them
+            // again.
             unmarked_bytes: log.unflushed().iter().map(|region| region.len as u64).sum(),
             producer_snapshots: ProducerSnapshots::new(&log),
             log,
@@ -71,7 +75,8 @@ impl Storage {
         }
     }
 
-    /// Whether the cell is to enter the flusher's list now.
+    /// Consumes a pending flush request. Returns whether the caller must now add the partition to the flusher's
+    /// queue.
     pub(super) fn take_flush_request(&mut self) -> bool {
         if std::mem::take(&mut self.is_flush_asked) {
             self.flush_scope = FlushScope::All;
@@ -81,48 +86,55 @@ impl Storage {
         !std::mem::replace(&mut self.is_flush_listed, true)
     }
 
-    /// Whether the cell is to enter the flusher's list of those whose log start is to outlive a crash.
+    /// Consumes a pending request to persist the log start offset. Returns whether the caller must now add the
+    /// partition to the flusher's queue for that.
     pub(super) fn take_start_request(&mut self) -> bool {
         std::mem::take(&mut self.is_start_asked) && !std::mem::replace(&mut self.is_start_listed, true)
     }
 
-    /// The cell leaves that list: what is to be noted now.
+    /// Marks the partition as removed from the flusher's queue of log start offsets, and returns the offset to
+    /// persist.
     pub(super) const fn start_note(&mut self) -> StartNote {
         self.is_start_listed = false;
         self.log.start_note()
     }
 
-    /// Whether the cell is to enter the housekeeper's list of those that finished a segment.
+    /// Consumes a pending segment roll. Returns whether the caller must now add the partition to the
+    /// maintenance worker's queue for checkpoints.
     pub(super) fn take_roll(&mut self) -> bool {
         std::mem::take(&mut self.is_roll_untold) && !std::mem::replace(&mut self.is_roll_listed, true)
     }
 
-    /// The cell leaves that list.
+    /// Marks the partition as removed from the maintenance worker's queue of partitions that rolled a segment.
     pub(super) const fn roll_heeded(&mut self) {
         self.is_roll_listed = false;
     }
 
-    /// Whether the cell is to enter the housekeeper's list of logs that have grown by at least so many bytes.
+    /// Returns whether the caller must now hand the partition to the maintenance worker, because the log has
+    /// grown by at least `bytes_min` and is not watched yet.
     pub(super) fn take_growth(&mut self, bytes_min: u64) -> bool {
         self.unmarked_bytes >= bytes_min && !std::mem::replace(&mut self.is_growth_listed, true)
     }
 
-    /// Whether the log has just failed in a way that a new copy mends.
+    /// Returns whether, since the last call, the log has failed with damage that a copy from another replica
+    /// repairs.
     pub(super) fn take_damage(&mut self) -> bool {
         std::mem::take(&mut self.is_damage_untold)
     }
 
-    /// The append whose outcome is to be asked for.
+    /// Takes the pending append, whose completion the caller must await.
     pub(super) const fn take_owed(&mut self) -> Option<OpId> {
         self.owed.take()
     }
 
-    /// The cell leaves the flusher's list: what is to be synced now.
+    /// Marks the partition as removed from the flusher's queue, and returns the sync job. Returns `None` if
+    /// there is nothing to sync yet.
     pub(super) fn flush_begins(&mut self) -> Option<FlushJob> {
         self.is_flush_listed = false;
         let scope = std::mem::replace(&mut self.flush_scope, FlushScope::Sealed);
         if self.log.pending().is_some() {
-            // Nobody knows yet what there is to sync; the append's outcome brings the cell back to the list.
+            // The range to sync is unknown while an append is pending. The append's completion enqueues the
+            // partition again.
             match scope {
                 FlushScope::All => self.is_flush_asked = true,
                 FlushScope::Sealed => self.is_seal_asked = true,
@@ -132,7 +144,7 @@ impl Storage {
         self.log.flush_job(scope)
     }
 
-    /// The outcome of an append that the disk owed.
+    /// Completes a pending append with the disk's result, and returns the new log end offset.
     pub(super) fn completed(&mut self, id: OpId, result: io::Result<()>) -> LogResult<Offset> {
         let outcome = self.log.complete(id, result);
         self.append_done(outcome)
@@ -152,13 +164,13 @@ impl Storage {
         }
     }
 
-    /// Tells the operator what has failed.
+    /// Logs a failed log operation for the operator, and returns the failure result for the cell.
     pub(super) fn failed<T>(&self, error: &dyn std::error::Error, what: &str) -> LogResult<T> {
         tracing::error!(dir = %self.log.dir().display(), %error, "{what}");
         LogResult::Failed
     }
 
-    /// Tells the operator what of this replica's log is gone, and why.
+    /// Logs for the operator how many records a truncation removed from this replica's log, and why.
     fn report_cut(&self, before: Offset, end: Offset, reason: CutReason) {
         let records = before.0 - end.0;
         let why = match reason {
@@ -170,7 +182,7 @@ impl Storage {
             CutReason::SourceStartsLater => "the log of the mirror's source begins after its end",
             CutReason::Ordered => "`highwater mirror resume --truncate` has asked for that",
         };
-        tracing::warn!(dir = %self.log.dir().display(), records, end = end.0, "a replica's log was cut: {why}");
+        tracing::warn!(dir = %self.log.dir().display(), records, end = end.0, "a replica's log was truncated: {why}");
     }
 }
 
@@ -191,7 +203,8 @@ impl cell::Log for Storage {
         (taken, outcome)
     }
 
-    /// What was derived from the part that went is derived anew.
+    /// Truncates the log at `to`. With `rebuild_producers`, also rebuilds the producer state without the
+    /// removed records.
     fn truncate(
         &mut self,
         now: Now,
@@ -238,7 +251,8 @@ impl cell::Log for Storage {
         if let Err(error) = self.log.advance_log_start(to, now.wall) {
             return self.failed(&error, "moving the log start failed; the partition goes offline");
         }
-        // A leader's own is noted by whoever asked for it, before anybody is answered.
+        // On a leader, the requester of the change persists the log start offset itself, before any response is
+        // sent.
         self.is_start_asked |= !is_leader;
         self.tier.wake();
         LogResult::Done(false)

@@ -1,4 +1,5 @@
-//! A partition's part in tiering: its pointer, the turns of its uploader, and what the uploader asks of the log.
+//! The tiering methods of a partition. They apply the manifest pointer, schedule the runs of the partition's
+//! uploader, and give the uploader access to the log.
 
 use super::Partition;
 use super::state::State;
@@ -16,31 +17,39 @@ use std::collections::VecDeque;
 use std::task::Poll;
 use std::time::Duration;
 
-/// How many past positions of the last stable offset a partition remembers.
+/// The maximum number of past samples of the last stable offset that a partition retains to estimate the age of
+/// its upload backlog.
 const MARKS_MAX: usize = 64;
 
-/// What a partition's lock guards of tiering.
+/// The tiering state of a partition, protected by the partition's lock.
 #[derive(Debug, Default)]
 pub(super) struct TierState {
     turn: Turn,
-    /// Something has happened that the uploader has not seen.
+    /// Something has changed that the uploader has not seen yet, so it needs another run.
     has_news: bool,
-    /// The uploader wants a turn when the log has grown by so many more bytes.
+    /// The uploader must run again after the log has grown by this many more bytes. `None` if growth does not
+    /// trigger a run.
     after_bytes: Option<u64>,
-    /// The uploader between its turns; none before the first.
+    /// The uploader, stored here between its runs. `None` before the first run and during a run.
     uploader: Option<Box<Uploader>>,
-    /// The replica needed something from the store at the last step.
+    /// Whether the replica needed something from the object store at the previous step.
     had_need: bool,
     is_rewriting: bool,
-    /// What somebody waits for, until the uploader has heard of it.
+    /// A requested upload that has not been passed to the uploader yet.
     request: Option<Request>,
-    /// Nothing waited at the last turn, and the next batch was to bring a turn at once.
+    /// Whether no records awaited upload at the last run, so that the next appended batch triggers a run
+    /// immediately.
     was_idle: bool,
-    /// Where the last stable offset was at some past turns, oldest first. Records from there on have waited no longer than since.
+    /// The last stable offset and the time at some past uploader runs, oldest first. Records at or after a
+    /// sample's offset became stable no earlier than the sample's time.
     marks: VecDeque<(Offset, Instant)>,
 }
 
-/// Whether the uploader has its turn.
+/// The scheduling state of a partition's uploader.
+///
+/// - `Idle` becomes `Queued` when a step finds changes that the uploader has not seen.
+/// - `Queued` becomes `Running` in [`Partition::start_uploader_run`].
+/// - `Running` becomes `Idle` in [`Partition::finish_uploader_run`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Turn {
     #[default]
@@ -60,7 +69,8 @@ impl TierState {
         self.has_news |= self.after_bytes.is_none();
     }
 
-    /// Whether the partition is to enter the list of those that want a turn. `has_store` is asked only if there is news.
+    /// Returns whether the caller must now add the partition to the upload queue. Calls `has_store` only if
+    /// there are changes that the uploader has not seen.
     pub(super) fn take_request(&mut self, replica: &Replica, has_store: impl FnOnce() -> bool) -> bool {
         let has_need = replica.tier_need().is_some();
         self.has_news |= has_need && !self.had_need;
@@ -89,13 +99,13 @@ impl TierState {
             self.marks.pop_front();
         }
         if self.marks.len() > MARKS_MAX {
-            // Every other one goes, and the oldest stays.
+            // Drop every second sample, and keep the oldest.
             self.marks = self.marks.iter().copied().step_by(2).collect();
         }
     }
 }
 
-/// What surrounds a replica at one turn of its uploader.
+/// The settings and node state that a partition's uploader needs during one run.
 #[derive(Debug)]
 pub(crate) struct Surroundings {
     pub(crate) rules: Rules,
@@ -108,14 +118,14 @@ pub(crate) struct Surroundings {
 /// The stable records of a partition that are not in the object store yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backlog {
-    /// Their size.
+    /// The total size of the records that await upload.
     pub bytes: u64,
-    /// How long the first of them has waited; none if that is unknown.
+    /// How long the oldest record has awaited upload, or `None` if that is unknown.
     pub waited: Option<Duration>,
 }
 
 impl Partition {
-    /// Takes the pointer that the metadata have.
+    /// Applies the partition's manifest pointer from the metadata to the replica.
     pub(crate) fn take_pointer(&self, pointer: Pointer) {
         self.hand_in(Input::Pointer(pointer));
         if !pointer.is_tiered() || !pointer.has_records() {
@@ -123,21 +133,23 @@ impl Partition {
         }
     }
 
-    /// Hands an input to the replica, and lets the uploader see what comes of it.
+    /// Passes an input to the replica, and schedules an uploader run so that the uploader sees the result.
     pub(crate) fn hand_in(&self, input: Input) {
-        // A broken cell takes no part in tiering.
+        // A cell that has panicked does not take part in tiering.
         let _ = self.step(|state, now| {
             state.cell.input(now, input);
             state.storage.tier.wake();
         });
     }
 
-    /// Asks for a turn of the uploader.
+    /// Schedules a run of the partition's uploader.
     pub(crate) fn wake_uploader(&self) {
         let _ = self.step(|state, _| state.storage.tier.wake());
     }
 
-    /// Has a leader upload all that it has, perhaps in the place of a list, with or without what the disk lacks.
+    /// Requests that the leader upload all its records. `replaces` optionally names a manifest to replace, and
+    /// says whether records that the disk lacks may be discarded with it. Returns the request for polling, or
+    /// `None` unless this replica is the leader.
     pub(crate) fn request_upload(&self, replaces: Option<(ObjectId, bool)>) -> Option<Request> {
         let requested = self.step(|state, _| {
             let replica = state.cell.replica();
@@ -153,7 +165,8 @@ impl Partition {
         requested.ok().flatten()
     }
 
-    /// Whether it has done what it can for a request, and then what it could not do.
+    /// Polls a requested upload. The result is ready once the uploader has done all it can, and then holds the
+    /// shortfall, if any records could not be uploaded.
     pub(crate) fn outcome_of(&self, request: &Request) -> Poll<Option<Shortfall>> {
         let outcome = self.inspect(|replica, log| {
             if request.is_met(replica, log) { Poll::Ready(request.shortfall(replica)) } else { Poll::Pending }
@@ -161,15 +174,16 @@ impl Partition {
         outcome.unwrap_or(Poll::Ready(None))
     }
 
-    /// Begins the turn that the partition is listed for.
+    /// Starts the uploader run for which the partition was queued, and returns the uploader. The first run
+    /// creates the uploader from `seed`.
     pub(crate) fn begin_turn(&self, seed: u64) -> Result<Box<Uploader>, CellBroken> {
         let tier = &mut self.cell.lock()?.storage.tier;
-        assert_eq!(tier.turn, Turn::Listed, "an uploader has one turn at a time");
+        assert_eq!(tier.turn, Turn::Listed, "an uploader has one run at a time");
         tier.turn = Turn::Running;
         Ok(tier.uploader.take().unwrap_or_else(|| Box::new(Uploader::new(self.id, seed))))
     }
 
-    /// Asks the uploader for its next task.
+    /// Returns the uploader's next task, based on the current state of the replica and the log.
     pub(crate) fn next_task(
         &self,
         uploader: &mut Uploader,
@@ -188,7 +202,7 @@ impl Partition {
             ageing_time,
             is_disk_short,
         };
-        // It sees everything that has happened so far.
+        // The uploader now sees all changes so far.
         storage.tier.has_news = false;
         if let Some(request) = storage.tier.request.take() {
             uploader.request(request);
@@ -204,7 +218,8 @@ impl Partition {
         Ok(task)
     }
 
-    /// Ends the turn. If something has happened since it began, the partition is listed again.
+    /// Finishes an uploader run and stores the uploader. If the partition has changed since the uploader last
+    /// saw it, the partition is queued again.
     pub(crate) fn end_turn(&self, uploader: Box<Uploader>) {
         let _ = self.step(|state, _| {
             state.storage.tier.uploader = Some(uploader);
@@ -212,14 +227,15 @@ impl Partition {
         });
     }
 
-    /// Whether the cleaner has to leave the log alone: the store has a part of it, or the log is being uploaded anew.
+    /// Whether the log cleaner must skip this log, because part of the log is in the object store or the log is
+    /// being uploaded again.
     pub(crate) fn holds_cleaner_back(&self) -> bool {
         self.cell
             .lock()
             .is_ok_and(|state| state.cell.replica().pointer().is_tiered() || state.storage.tier.is_rewriting)
     }
 
-    /// Reads and checks the batches of a piece. It may take as long as a disk takes.
+    /// Reads and verifies the batches for one chunk. May block on the disk.
     pub(crate) fn read_for_upload(
         &self,
         from: Offset,
@@ -239,23 +255,24 @@ impl Partition {
         Ok(bytes)
     }
 
-    /// Writes the border file. It waits for the disk.
+    /// Writes the file with the producer snapshot of the tiered log. Blocks on the disk.
     pub(crate) fn keep_border(&self, border: &Border) -> Result<(), Failure> {
         let file = self.with_log(|log| (!log.is_deleted()).then(|| log.border_file()));
-        // The directory of a deleted log has another name by now.
+        // The directory of a deleted log has already been renamed.
         let Ok(Some(file)) = file else { return Ok(()) };
         file.write(border).map_err(|error| Failure::Disk(error.to_string()))
     }
 
-    /// Removes the files of segments that have left the log. It waits for the disk.
+    /// Deletes the files of uploaded segments that are no longer part of the local log. Blocks on the disk.
     pub(crate) fn remove_uploaded(&self, points: &RecoveryPoints) -> Result<(), LogError> {
         let Ok(start) = self.with_log(|log| log.log_start()) else { return Ok(()) };
-        // The new start first: otherwise a crash could bring back some of the segments and not others.
+        // Persist the new start offset first. Otherwise a crash could restore some of the segments but not
+        // others.
         points.write()?;
         self.with_log(|log| log.remove_uploaded(start)).map_or(Ok(()), |unlinked| unlinked.map(drop))
     }
 
-    /// What waits for its upload. None unless this replica leads.
+    /// Returns the size and age of the records that await upload, or `None` unless this replica is the leader.
     pub fn upload_backlog(&self) -> Option<Backlog> {
         let state = self.cell.lock().ok()?;
         let (replica, log) = (state.cell.replica(), &state.storage.log);
@@ -267,7 +284,7 @@ impl Partition {
         let now = self.shell.clock.now();
         let mark = state.storage.tier.marks.iter().rev().find(|(offset, _)| *offset <= from);
         let waited = mark.map(|(_, at)| now.mono.since(*at)).or_else(|| {
-            // This process has not seen them arrive, so their own time has to do.
+            // This process did not see the records arrive, so fall back on their timestamp.
             let written = log.batches_from(from).next()?.ok()?.header.max_timestamp;
             (written.0 >= 0).then(|| Duration::from_millis(now.wall.ms_since(written).max(0).unsigned_abs()))
         });

@@ -1,4 +1,5 @@
-//! A partition's part in transactions, and the way of messages between its cell and their coordinators.
+//! The transaction methods of a partition, and the routing of messages between partitions and transaction
+//! coordinators.
 
 use super::{Partition, Waiter};
 use crate::peers::{FrameHandler, Peers};
@@ -18,11 +19,11 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::OffsetCommitResponse;
 use std::sync::{Arc, Weak};
 
-/// The version of the frames that is written and read.
+/// The version of transaction frames. Frames of other versions are dropped.
 const VERSION: u8 = 0;
 
 impl Partition {
-    /// As [`Partition::produce`], for a batch of a transaction.
+    /// Like [`Partition::produce`], but for a batch that belongs to a transaction.
     pub fn produce_in(
         &self,
         transaction: InTransaction<'_>,
@@ -33,7 +34,8 @@ impl Partition {
         self.append(|cell, now, token| cell.produce_in(now, transaction, token, batch, acks), waiter)
     }
 
-    /// As [`Partition::produce`], for the marker of an operator.
+    /// Appends a transaction marker that an operator requested. The result is returned or passed to the waiter
+    /// as in [`Partition::produce`].
     pub(crate) fn write_marker(
         &self,
         producer: Producer,
@@ -47,7 +49,8 @@ impl Partition {
         )
     }
 
-    /// As [`Partition::ask`], for the offsets of a transaction.
+    /// Commits a group's offsets as part of a transaction (TxnOffsetCommit). `on_response` receives the
+    /// response exactly once, immediately or later.
     pub fn commit_offsets_in(
         &self,
         transaction: InTransaction<'_>,
@@ -55,7 +58,7 @@ impl Partition {
         then: impl FnOnce(OffsetCommitResponse) + Send + 'static,
     ) {
         let mut asked = Some((commit, then));
-        // A broken cell does not even look at it.
+        // If the cell has panicked, the closure does not run and the commit stays in `pending`.
         let _ = self.step(|state, now| {
             let Some((commit, then)) = asked.take() else { return };
             state.cell.commit_offsets_in(now, transaction, commit, |(), answer| then(answer));
@@ -65,7 +68,8 @@ impl Partition {
         }
     }
 
-    /// Compaction is about to replace segments, and with them perhaps these markers.
+    /// Tells the replica that compaction is about to replace segments and may remove the abort markers at the
+    /// offsets in `markers`. Forces a new checkpoint.
     pub(crate) fn forget_aborted(&self, markers: SortedSet<Offset>) -> Result<(), CellBroken> {
         self.step(|state, now| {
             state.cell.input(now, Input::Cleaned(markers));
@@ -74,24 +78,26 @@ impl Partition {
     }
 }
 
-/// Carries messages about transactions from cell to cell. Senders repeat what gets lost.
+/// Routes transaction messages between the cells of coordinators and partitions, locally or through peers.
+/// Delivery is unreliable, so senders retry.
 #[derive(Debug)]
 pub struct TransactionPost {
     view: Weak<View>,
     peers: Arc<Peers>,
-    /// Hears of the messages that show that a producer has sent its offsets.
+    /// Is notified of the messages that show that a transactional producer has sent its offsets.
     pub(crate) awaited_offsets: Arc<AwaitedOffsets>,
 }
 
 impl TransactionPost {
-    /// Begins to take the messages of other brokers.
+    /// Creates the router and registers it as the handler of transaction frames from other brokers.
     pub fn new(view: Weak<View>, peers: Arc<Peers>) -> Arc<Self> {
         let post = Arc::new(Self { view, peers, awaited_offsets: Arc::default() });
         post.peers.handle(FrameKind::Transaction, Arc::<Self>::downgrade(&post));
         post
     }
 
-    /// No lock may be held: a cell of this broker takes its step at once.
+    /// Sends a message to the leader of its destination partition. Must be called without any cell's lock,
+    /// because a local destination handles the message synchronously.
     pub(super) fn send(&self, message: TxnMessage) {
         let Some(view) = self.view.upgrade() else { return };
         let Some((leader, route)) = message.route(&view.image()) else { return };
@@ -107,7 +113,7 @@ impl TransactionPost {
             self.awaited_offsets.arrived(transactional_id);
         }
         if let Some(partition) = self.view.upgrade().and_then(|view| view.partition_table().get(to)) {
-            // A broken cell is about to get another leader.
+            // A partition whose cell has panicked is about to get another leader.
             let _ = partition.step(|state, now| state.cell.transaction_message(now, message));
         }
     }
@@ -120,7 +126,7 @@ impl FrameHandler for TransactionPost {
             None => tracing::warn!(
                 from = from.id.0,
                 version = frame.version,
-                "a message of another broker about a transaction cannot be read"
+                "a message of another broker about a transaction cannot be decoded; dropping it"
             ),
         }
     }

@@ -1,4 +1,5 @@
-//! Those who wait for a partition, and the delivery of what they wait for once its lock is free again.
+//! The requesters that wait on a partition, and the delivery of replies and wake-ups to them after the
+//! partition's lock is released.
 
 use super::Partition;
 use highwater_core::cell::{self, Delivery};
@@ -8,19 +9,19 @@ use highwater_protocol::ErrorCode;
 use std::fmt;
 use std::sync::Arc;
 
-/// Something that is told that a partition has news.
+/// A fetch or other reader that is woken when a partition that it watches has changed.
 pub trait Woken: Send + Sync {
-    /// The partition that was watched under `index` is to be read again.
+    /// Signals that the partition that the reader watches under `index` should be read again.
     fn wake(&self, index: usize);
 }
 
-/// Whoever waits under a token.
+/// A requester that is registered at a partition under a token and waits for a reply or a wake-up.
 pub enum Waiter {
-    /// A produce request's partition.
+    /// The callback for this partition's result in a Produce request.
     Produced(Box<dyn FnOnce(Result<Produced, ProduceError>) + Send>),
-    /// A DeleteRecords request's partition.
+    /// The callback for this partition's result in a DeleteRecords request.
     Deleted(Box<dyn FnOnce(Result<Offset, ErrorCode>) + Send>),
-    /// A fetch, with the index of this partition in it.
+    /// A fetch to wake, with the index of this partition in the fetch.
     Fetch(Arc<dyn Woken>, usize),
 }
 
@@ -39,7 +40,7 @@ impl Waiter {
         match (self, reply) {
             (Self::Produced(then), Reply::Produced(result)) => then(result),
             (Self::Deleted(then), Reply::RecordsDeleted(result)) => then(result),
-            (waiter, reply) => panic!("{waiter:?} was answered with {reply:?}"),
+            (waiter, reply) => panic!("{waiter:?} got the mismatched reply {reply:?}"),
         }
     }
 
@@ -50,17 +51,19 @@ impl Waiter {
     }
 }
 
-/// What one step has for others, to be delivered after unlocking.
+/// The replies, wake-ups and events that one step of a partition produced. They are delivered after the lock is
+/// released.
 pub(super) type Deliveries = cell::Deliveries<Waiter, ()>;
 
-/// Tells somebody. Must be called without any cell's lock.
+/// Delivers one reply, wake-up, message or event from a partition's step. Must be called without any cell's
+/// lock.
 pub(super) fn deliver(delivery: Delivery<Waiter, ()>, from: &Partition) {
     match delivery {
         Delivery::Replied(waiter, reply) => waiter.answer(reply),
         Delivery::Woken(waiter) => waiter.wake(),
         Delivery::Coordinated(answer) => answer(&mut ()),
         Delivery::Transaction(message) => from.shell.transactions.send(*message),
-        // One line per event, for the operator: every rebalance with who and why.
+        // Log one line per event for the operator, such as each rebalance with its members and its reason.
         Delivery::Event(event) => tracing::info!("{event}"),
         Delivery::ReplayFailed(error) => {
             let (topic, partition) = (&*from.topic, from.id.partition.0);

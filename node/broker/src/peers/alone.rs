@@ -1,11 +1,11 @@
-//! The transport of a node that is told to have no peers.
+//! The transport of a node that is configured to run without peers.
 
 use super::OpenPeers;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{Class, Frame, PeerAddress, PeerTransport, SendError};
 use std::sync::Arc;
 
-/// Opens no door at all.
+/// Returns a transport that opens no listener and reaches no peer.
 pub fn alone() -> OpenPeers {
     Box::new(|_| Arc::new(Alone))
 }

@@ -1,12 +1,14 @@
-//! Calls between the HTTP ports of nodes. The broker carries their bytes and does not read them.
+//! Remote calls between the HTTP servers of nodes. The broker transports the payloads without interpreting
+//! them.
 //!
 //! ```text
-//!  caller ── Question ──▶ callee
-//!         ◀── Answer ───           or Unserved, from a node without the port
+//!  caller ── Request ──▶ callee
+//!         ◀── Reply ────           or NotServed, from a node without an HTTP server
 //!         ─── Receipt ──▶          or Abandoned, at any time
 //! ```
 //!
-//! The receipt lets the callee take back what an answer has handed out, if nobody got it.
+//! The receipt confirms that the reply was used. Without a receipt, the callee can reclaim whatever its reply
+//! handed out.
 
 use super::{FrameHandler, LinkWatcher, Peers};
 use crate::runtime::clock::Clock;
@@ -21,13 +23,15 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 const VERSION: u8 = 0;
-/// How long a frame waits for a link that is still opening, or full.
+/// How long sending a call's frame is retried while the link is still opening or is full.
 const SEND_MAX: Duration = Duration::from_secs(1);
 const SEND_BACKOFF: Duration = Duration::from_millis(10);
-/// The caller may first send the answer to a slow client.
+/// How long the callee waits for the receipt. The timeout is long because the caller may first send the reply
+/// to a slow client.
 const RECEIPT_MAX: Duration = Duration::from_secs(300);
 
-/// A frame's header is the number of its call, and one of these. Grows at the end only.
+/// The kind of a message in a call. A frame's header consists of the call id and this kind. For compatibility,
+/// add variants only at the end.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Step {
     Question,
@@ -37,16 +41,16 @@ enum Step {
     Abandoned,
 }
 
-/// Why a call has no answer.
+/// The reason why a call to another node's HTTP server got no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unanswered {
-    /// The node has no HTTP port, or has closed it.
+    /// The node has no HTTP server, or has stopped it.
     Unserved,
-    /// The node cannot be reached. It may have got the question.
+    /// The node is unreachable. It may nevertheless have received the request.
     Unreached,
 }
 
-/// See the [module](self).
+/// Sends and receives calls between the HTTP servers of nodes. See the [module](self) for the protocol.
 #[derive(Debug)]
 pub struct Calls {
     me: Weak<Self>,
@@ -55,17 +59,19 @@ pub struct Calls {
     clock: Clock,
     callee: Mutex<Option<mpsc::UnboundedSender<(Bytes, Reply)>>>,
     asked: Mutex<OpenQuestions<Waiting>>,
-    /// By caller and number. Dropping one says that no receipt will come.
+    /// The senders that signal the receipts of incoming calls, keyed by caller and call id. Dropping a sender
+    /// signals that no receipt will arrive.
     receipts: Mutex<SortedMap<(BrokerId, u64), oneshot::Sender<()>>>,
 }
 
+/// An outgoing call that awaits its reply.
 #[derive(Debug)]
 struct Waiting {
     node: BrokerId,
     tell: oneshot::Sender<Result<Vec<Bytes>, Unanswered>>,
 }
 
-/// The caller's end of a call. Dropping it without [`Receipt::give`] abandons the call.
+/// The caller's handle of a call. Dropping it without [`CallReceipt::confirm`] abandons the call.
 #[derive(Debug)]
 pub struct Receipt {
     calls: Arc<Calls>,
@@ -74,7 +80,8 @@ pub struct Receipt {
     last_step: Step,
 }
 
-/// The callee's end of a call. Dropping it unanswered means [`Unanswered::Unserved`].
+/// The callee's handle for replying to a call. If it is dropped without a reply, the caller gets
+/// [`PeerCallError::NotServed`].
 #[derive(Debug)]
 pub struct Reply {
     calls: Arc<Calls>,
@@ -85,7 +92,7 @@ pub struct Reply {
 }
 
 impl Calls {
-    /// Starts no task.
+    /// Creates the call endpoint and registers it with `peers`. Spawns no task.
     pub(crate) fn new(id: BrokerId, peers: &Arc<Peers>, clock: &Clock, seed: u64) -> Arc<Self> {
         let calls = Arc::new_cyclic(|me: &Weak<Self>| Self {
             me: me.clone(),
@@ -101,14 +108,16 @@ impl Calls {
         calls
     }
 
-    /// The questions to this node from now on. The callers' limits on connections bound their number.
+    /// Starts serving calls, and returns the channel of incoming requests. The channel is unbounded, but the
+    /// callers' connection limits bound its length.
     pub fn serve(&self) -> mpsc::UnboundedReceiver<(Bytes, Reply)> {
         let (callee, questions) = mpsc::unbounded_channel();
         *self.callee.lock() = Some(callee);
         questions
     }
 
-    /// Asks a node, which may be this one, and waits without a limit. The node must know [`FrameKind::Call`].
+    /// Sends a request to `node`, which may be this node, and awaits the reply without a timeout. The node must
+    /// support [`FrameKind::Call`].
     pub async fn ask(
         self: Arc<Self>,
         node: BrokerId,
@@ -139,11 +148,11 @@ impl Calls {
             self.handle(to, number, step, parts);
             return true;
         }
-        let header = postcard::to_allocvec(&(number, step)).expect("nothing that postcard cannot write");
+        let header = postcard::to_allocvec(&(number, step)).expect("postcard can encode the header");
         self.peers.send(to, Class::Bulk, Frame::with_payload(FrameKind::Call, VERSION, header, parts)).is_ok()
     }
 
-    /// Sends the last frame of a call, for which nobody here waits.
+    /// Sends the final frame of a call without waiting. If the first attempt fails, a background task retries.
     fn send_last(self: &Arc<Self>, to: BrokerId, number: u64, step: Step) {
         if !self.send(to, number, step, Vec::new())
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -175,21 +184,21 @@ impl Calls {
         let reply = Reply { calls, node, number, receipt, is_answered: false };
         let callee = self.callee.lock().clone();
         if let Some(callee) = callee {
-            // If the port has closed, the dropped reply says so.
+            // If the HTTP server has stopped, dropping the responder reports that to the caller.
             let _ = callee.send((question, reply));
         }
     }
 
     fn tell(&self, number: u64, outcome: Result<Vec<Bytes>, Unanswered>) {
         if let Some(waiting) = self.asked.lock().close(number) {
-            // The caller may have given up.
+            // The caller may have stopped waiting.
             let _ = waiting.tell.send(outcome);
         }
     }
 }
 
 impl Receipt {
-    /// Tells the callee that its answer is in use.
+    /// Confirms to the callee that its reply is being used.
     pub fn give(mut self) {
         self.last_step = Step::Receipt;
     }
@@ -203,17 +212,17 @@ impl Drop for Receipt {
 }
 
 impl Reply {
-    /// The node that asks.
+    /// Returns the id of the calling node.
     pub const fn caller(&self) -> BrokerId {
         self.node
     }
 
-    /// Whether the caller still waits.
+    /// Whether the caller is still waiting for the reply.
     pub fn is_awaited(&self) -> bool {
         self.calls.receipts.lock().contains_key(&(self.node, self.number))
     }
 
-    /// Answers, and returns whether the caller has given its receipt.
+    /// Sends the reply, and returns whether the caller confirmed it with a receipt.
     pub async fn send(mut self, parts: Vec<Bytes>) -> bool {
         self.is_answered = true;
         if !self.calls.send_patiently(self.node, self.number, Step::Answer, parts).await {
@@ -242,7 +251,7 @@ impl FrameHandler for Calls {
             _ => {
                 tracing::warn!(
                     from = from.id.0,
-                    "a message between HTTP ports cannot be read; it is dropped"
+                    "dropping a message between HTTP ports that cannot be decoded"
                 );
             }
         }

@@ -1,16 +1,19 @@
-//! The node's door to other nodes: one transport out, frames in to whoever handles their kind.
+//! The node's connection to other nodes. [`Peers`] sends frames through one transport, and dispatches each
+//! incoming frame to the handler of its kind.
 //!
-//! Not a protocol: what frames say is the business of the cells that send and handle them. A cell plugs in with
-//! [`Peers::handle`] (one handler per [`FrameKind`]) and [`Peers::watch_links`], and sends with [`Peers::send`]; it does
-//! all three with nothing but these peers at hand.
+//! This module does not interpret frames; that is up to the cells that send and handle them. A cell registers
+//! with [`Peers::register_handler`] (one handler per [`FrameKind`]) and [`Peers::watch_links`], and sends with
+//! [`Peers::send`]. It needs only the `Peers` for all three.
 //!
-//! - A handler is called without any lock held, on the control runtime for control frames and on the main runtime for
-//!   bulk frames, one frame after the other for one connection. It locks its cell, hands the message to its machine and
-//!   returns; it never blocks.
-//! - Sending blocks nobody and promises nothing: machines retry by their time-outs. A frame to the node itself comes
-//!   back through the same handlers, from another task. Send after the cell is unlocked, as all effects for others.
-//! - A cell that answers a message checks whom it is from: [`PeerIdentity`] names node, process and data directory.
-//! - Frames of a kind that nobody handles (yet) are dropped and counted.
+//! - Handlers are called without any lock held: on the control runtime for control frames, and on the main
+//!   runtime for bulk frames. The frames of one connection are handled sequentially. A handler locks its cell,
+//!   passes the message to its machine and returns; it never blocks.
+//! - Sending never blocks and does not guarantee delivery, so machines retry after their timeouts. A frame
+//!   addressed to this node reaches the same handlers from another task. Send only after unlocking the cell, as
+//!   with all external effects.
+//! - A cell that replies to a message checks the sender: [`PeerIdentity`] identifies the node, its process and
+//!   its data directory.
+//! - Frames of a kind that has no handler (yet) are dropped and counted.
 
 mod alone;
 pub mod calls;
@@ -32,37 +35,37 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 
-/// Handles every frame of a kind.
+/// Handles all incoming peer frames of one [`FrameKind`].
 pub trait FrameHandler: Send + Sync {
-    /// A frame arrived from `from`.
+    /// Handles a frame that arrived from the peer `from`.
     fn received(&self, from: &PeerIdentity, frame: Frame);
 }
 
-/// Hears what happens to the ways to peers.
+/// Receives events about this node's links to its peers.
 pub trait LinkWatcher: Send + Sync {
-    /// Something happened to the way to `peer`: a hint, see [`LinkEvent`].
+    /// Reports a change of the link to `peer`. The event is only a hint; see [`LinkEvent`].
     fn link(&self, peer: BrokerId, link: LinkEvent);
 
-    /// `peer` has called, and says that it listens there.
+    /// Reports that `peer` has connected to this node and announced that it listens at `from`.
     fn called(&self, peer: BrokerId, from: &PeerAddress) {
         let _ = (peer, from);
     }
 }
 
-/// What a node's transport is made of.
+/// The parameters from which a node's peer transport is created.
 #[derive(Clone)]
 pub struct PeersSetup {
-    /// Who this node is.
+    /// The identity of this node.
     pub local: LocalPeer,
-    /// Where control connections live; in the simulator the same as `bulk`.
+    /// The runtime that drives control connections. In the simulator it is the same as `bulk`.
     pub control: Handle,
-    /// Where bulk connections live.
+    /// The runtime that drives bulk connections.
     pub bulk: Handle,
-    /// For the jitter of pauses.
+    /// The random seed for the jitter of backoff delays.
     pub seed: u64,
-    /// Who hears what arrives.
+    /// The receiver of incoming frames and link events.
     pub handler: Weak<dyn PeerHandler>,
-    /// What the transport counts into.
+    /// The counters that the transport updates.
     pub counters: Arc<PeerCounters>,
 }
 
@@ -72,36 +75,39 @@ impl fmt::Debug for PeersSetup {
     }
 }
 
-/// Makes a node's transport, on a network of the maker's choice. Listening starts here.
+/// A function that creates a node's peer transport, on a network of its choice, and starts listening.
 pub type OpenPeers = Box<dyn FnOnce(PeersSetup) -> Arc<dyn PeerTransport> + Send>;
 
-/// Listens at an address of this node instead of where the system let it, or says why it cannot.
+/// A function that rebinds the node's peer listener from the port that the operating system assigned to the
+/// given address. It returns an error if it cannot bind that address.
 pub type MoveDoor = Box<dyn FnMut(&PeerAddress) -> std::io::Result<()> + Send>;
 
-/// Who hears what. Stands before the transport does, so that nothing is missed that arrives with the first connection.
+/// Dispatches incoming frames and link events to the registered handlers. It is created before the transport,
+/// so that nothing from the first connection is missed.
 #[derive(Default)]
 struct Dispatch {
     handlers: RwLock<Handlers>,
     unhandled: AtomicU64,
-    /// Where each peer says that it listens.
+    /// The listening address that each peer announced when it connected.
     callers: Mutex<SortedMap<BrokerId, PeerAddress>>,
-    /// The other clusters whose nodes answered where peers should be.
+    /// For each peer at whose address a node of another cluster responded, the id of that cluster.
     strangers: Mutex<SortedMap<BrokerId, String>>,
 }
 
+/// The registered frame handlers and link watchers.
 #[derive(Default)]
 struct Handlers {
-    /// By the kind's code.
+    /// The frame handlers, indexed by the code of their `FrameKind`.
     frames: Vec<Option<Weak<dyn FrameHandler>>>,
     links: Vec<Weak<dyn LinkWatcher>>,
 }
 
-/// A node's way to all others.
+/// A node's handle for exchanging frames with all other nodes.
 pub struct Peers {
     transport: Arc<dyn PeerTransport>,
     counters: Arc<PeerCounters>,
     dispatch: Arc<Dispatch>,
-    /// Where the configuration says that peers are.
+    /// The peer addresses from the static configuration.
     placed: Mutex<SortedMap<BrokerId, PeerAddress>>,
 }
 
@@ -112,7 +118,7 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
-    /// Opens the door. Nothing is handled yet.
+    /// Creates the transport with `open` and starts listening. No frame handlers are registered yet.
     pub fn open(open: OpenPeers, local: LocalPeer, control: Handle, bulk: Handle, seed: u64) -> Arc<Self> {
         let dispatch = Arc::new(Dispatch::default());
         let handler: Weak<dyn PeerHandler> = Arc::downgrade(&dispatch) as Weak<dyn PeerHandler>;
@@ -121,7 +127,7 @@ impl Peers {
         Arc::new(Self { transport: open(setup), counters, dispatch, placed: Mutex::default() })
     }
 
-    /// From now on frames of this kind go to `handler`, as long as it lives.
+    /// Registers `handler` for all frames of `kind`, for as long as the handler is alive.
     pub fn handle(&self, kind: FrameKind, handler: Weak<dyn FrameHandler>) {
         assert_ne!(kind, FrameKind::Link, "the transport's own frames are not for handlers");
         let mut handlers = self.dispatch.handlers.write();
@@ -132,12 +138,12 @@ impl Peers {
         handlers.frames[at] = Some(handler);
     }
 
-    /// From now on `watcher` hears what happens to links, as long as it lives.
+    /// Registers `watcher` for link events, for as long as the watcher is alive.
     pub fn watch_links(&self, watcher: Weak<dyn LinkWatcher>) {
         self.dispatch.handlers.write().links.push(watcher);
     }
 
-    /// As [`Peers::send`], with parts behind the frame's payload that may lie in files.
+    /// Like [`Peers::send`], but appends `parts`, which may be file regions, to the frame's payload.
     pub(crate) fn send_parts(
         &self,
         to: BrokerId,
@@ -148,25 +154,29 @@ impl Peers {
         self.transport.try_send_parts(to, class, frame, parts)
     }
 
-    /// Sends a frame, or says why it did not.
+    /// Sends a frame without blocking. An error means that the frame was not sent; success does not guarantee
+    /// delivery.
     pub fn send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError> {
         self.transport.try_send(to, class, frame)
     }
 
-    /// Tells where the configuration says that a peer listens. Said first, as whatever is told later is tried before it.
+    /// Sets a peer's address from the static configuration. Call this before [`Peers::set_address`], because
+    /// the transport tries newer addresses first.
     pub fn place(&self, peer: BrokerId, address: PeerAddress) {
         self.placed.lock().insert(peer, address.clone());
         self.transport.set_address(peer, Some(address));
     }
 
-    /// Tells where the configuration says that some node listens, without its id.
+    /// Gives the transport a configured address of a node whose id is not known yet.
     pub fn find(&self, at: PeerAddress) {
         self.transport.find(at);
     }
 
-    /// Tells where the metadata say that a peer listens, or that it is gone; then it is where the configuration says, if it
-    /// does. The metadata know better than a configuration that was written when the cluster was made; where nobody is
-    /// there any more, the transport tries what it was told before.
+    /// Sets a peer's address from the metadata. `None` means that the peer was removed, and restores its
+    /// configured address if it has one.
+    ///
+    /// The metadata take precedence, because the configuration may date from the cluster's creation. If no node
+    /// responds at the new address, the transport falls back on earlier addresses.
     pub fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>) {
         let is_gone = address.is_none();
         self.transport.set_address(peer, address);
@@ -176,27 +186,28 @@ impl Peers {
         }
     }
 
-    /// Where a peer that has called says that it listens.
+    /// Returns the listening address that `peer` announced when it connected to this node, if it has connected.
     pub(crate) fn caller(&self, peer: BrokerId) -> Option<PeerAddress> {
         self.dispatch.callers.lock().get(&peer).cloned()
     }
 
-    /// The cluster of a node that answered where a peer should be, if that is another one, and no peer was found since.
+    /// Returns the id of another cluster whose node responded at a peer's address. Returns `None` if that has
+    /// not happened since a link to a peer last came up.
     pub fn other_cluster(&self) -> Option<String> {
         self.dispatch.strangers().values().next().cloned()
     }
 
-    /// The transport itself.
+    /// Returns the underlying transport.
     pub fn transport(&self) -> &Arc<dyn PeerTransport> {
         &self.transport
     }
 
-    /// What the transport has counted.
+    /// Returns the transport's counters.
     pub fn counters(&self) -> &PeerCounters {
         &self.counters
     }
 
-    /// Frames of kinds that nobody handled.
+    /// Returns the number of frames that were dropped because their kind had no handler.
     #[cfg(test)]
     pub(crate) fn unhandled(&self) -> u64 {
         self.dispatch.unhandled.load(Relaxed)

@@ -1,16 +1,16 @@
-//! The transport of a node on a network: real sockets, or simulated ones.
+//! Creates a node's peer transport over a network of real or simulated sockets.
 
 use super::{OpenPeers, PeersSetup};
 use highwater_client::Dial;
 use highwater_net_tcp::Listen;
 use highwater_net_tcp::peer::{PeerOptions, PeerParts, TcpPeers};
 
-/// Listens on `listener` and connects by `dial`.
+/// Returns a peer transport that accepts connections on `listener` and opens connections with `dial`.
 pub fn over<D: Dial, L: Listen>(dial: D, listener: L) -> OpenPeers {
     over_with(dial, listener, PeerOptions::default())
 }
 
-/// As [`over`], with limits and time-outs of the caller's choice.
+/// Like [`over`], but with the limits and timeouts in `options`.
 pub fn over_with<D: Dial, L: Listen>(dial: D, listener: L, options: PeerOptions) -> OpenPeers {
     Box::new(move |setup: PeersSetup| {
         let PeersSetup { local, control, bulk, seed, handler, counters } = setup;

@@ -1,4 +1,4 @@
-//! Who is told of what comes through the door.
+//! Tests for the dispatch of incoming frames and link events, and for peer addresses.
 
 use super::*;
 
@@ -77,7 +77,7 @@ async fn every_watcher_hears_of_links() {
     }
 }
 
-/// Notes what it is told of addresses.
+/// A fake transport that records every address update.
 #[derive(Default)]
 struct Places(Mutex<Vec<String>>);
 

@@ -1,4 +1,5 @@
-//! The broker's side: this process as a member of the cluster.
+//! The broker's side of registration. [`BrokerMembership`] drives the broker lifecycle machine: it feeds the
+//! machine with replies, metadata and timeouts, and sends the machine's requests to the active controller.
 
 use super::is_alone;
 use crate::controller::ControllerCell;
@@ -27,32 +28,35 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How a process begins.
+/// The initial parameters of a process's [`BrokerMembership`].
 #[derive(Clone, Debug)]
 pub struct Beginning {
     /// The node's id.
     pub id: BrokerId,
-    /// Drawn for this process.
+    /// The random id that identifies this process among the node's incarnations.
     pub incarnation: [u8; 16],
-    /// What it says of itself.
+    /// The registration request that describes this broker to the controller.
     pub announced: RegisterBroker,
-    /// How often it speaks.
+    /// The timing of heartbeats and other requests to the controller.
     pub config: LifecycleConfig,
-    /// Its epoch, if it is the cluster's only node and has registered itself.
+    /// The broker epoch, if this node is the cluster's only node and has already registered itself.
     pub epoch: Option<BrokerEpoch>,
-    /// Whether it is a broker at all: if not, it never registers.
+    /// Whether the node has the broker role. A node without that role never registers.
     pub is_member: bool,
 }
 
+/// The mutable state of a [`BrokerMembership`], protected by its lock.
 struct State {
     machine: BrokerLifecycle,
     out: Outbox<Effect>,
-    /// Whether it speaks to a controller: not while it is alone.
+    /// Whether the broker sends requests to the active controller. `false` as long as a self-registered broker
+    /// is the only one in the cluster.
     is_driven: bool,
     alarm: Alarm,
 }
 
-/// This process as a member of the cluster.
+/// This process's membership in the cluster as a broker. It registers with the active controller, sends
+/// heartbeats and ISR changes, and requests producer ids.
 pub struct Membership {
     id: BrokerId,
     incarnation: [u8; 16],
@@ -61,7 +65,7 @@ pub struct Membership {
     cell: CellLock<State>,
     standing: watch::Sender<Standing>,
     producer_ids: ProducerIds,
-    /// The settings of this node that the cluster does not follow, as the operator was last told.
+    /// The settings of this node that the cluster overrides, as of the last warning to the operator.
     overruled: Mutex<Vec<Overruled>>,
     shell: Arc<Shell>,
     view: Arc<View>,
@@ -80,7 +84,8 @@ impl fmt::Debug for Membership {
 }
 
 impl Membership {
-    /// A process that has just begun. It is silent until it is told of a controller.
+    /// Creates the membership of a process that has just started. It sends nothing until it learns of an active
+    /// controller.
     pub fn new(
         beginning: Beginning,
         shell: Arc<Shell>,
@@ -120,51 +125,52 @@ impl Membership {
         membership
     }
 
-    /// Whether this node is a broker at all.
+    /// Whether this node has the broker role.
     pub(crate) const fn is_member(&self) -> bool {
         self.is_member
     }
 
-    /// Whether an image is as new as this process.
+    /// Whether `image` is recent enough to contain the registration of this process.
     pub(crate) fn is_known(&self, image: &MetadataImage) -> bool {
         image.knows_process(self.id, self.incarnation)
     }
 
-    /// The epoch of this process's registration; `None` before there is one.
+    /// Returns the broker epoch of this process, or `None` before it has registered.
     pub fn epoch(&self) -> Option<BrokerEpoch> {
         Some(self.view.broker_epoch()).filter(|epoch| *epoch != UNREGISTERED)
     }
 
-    /// Where this process stands with the controller.
+    /// Returns the state of this process's registration with the controller.
     pub fn standing(&self) -> Standing {
         *self.standing.borrow()
     }
 
-    /// Whether nobody can have been elected in this broker's place because it was silent, or its disk stalls.
+    /// Whether this broker holds its lease: the controller cannot have moved its leaderships to other brokers
+    /// because of missed heartbeats or a stalled disk.
     pub fn holds_lease(&self) -> bool {
         let now = self.shell.control_clock().mono();
         let may_be_replaced = self.data_dir.spare_room().waits().holds_up_node();
         !may_be_replaced && self.cell.lock().is_ok_and(|state| state.machine.holds_lease(now))
     }
 
-    /// Follows where this process stands.
+    /// Returns a receiver for changes of this process's registration state.
     pub fn subscribe(&self) -> watch::Receiver<Standing> {
         self.standing.subscribe()
     }
 
-    /// Who the active controller is may have changed.
+    /// Handles a possible change of the active controller.
     pub fn controller_changed(&self) {
         let controller = self.controller.active_controller();
         self.drive(|state| state.is_driven, Input::Controller(controller));
     }
 
-    /// The metadata are applied as far as this image goes.
+    /// Handles newly applied metadata. `image` is the result of applying them.
     pub fn applied(&self, image: &MetadataImage) {
         let is_alone = is_alone(image, self.id);
         let offset = image.offset();
-        // Before it may be let in: it is not to be elected where its log failed.
+        // This must precede unfencing, so that the broker is not elected for a partition whose log has failed.
         self.drive(|_| true, Input::TakesHealth(image.takes_replica_health()));
-        // From the first other broker on this one speaks, too.
+        // As soon as another broker exists, this broker also sends requests to the controller.
         self.drive(
             |state| {
                 state.is_driven |= !is_alone;
@@ -181,7 +187,7 @@ impl Membership {
 
     fn warn_of_overruled_settings(&self, image: &MetadataImage) {
         if self.is_member && !self.is_known(image) {
-            // The metadata still have the settings of the process before this one.
+            // The metadata still contain the settings of this node's previous process.
             return;
         }
         let overruled = image.overruled(self.view.fixed());
@@ -194,17 +200,17 @@ impl Membership {
         }
     }
 
-    /// From now on leaders' ISR changes go to the controller through here.
+    /// Makes this membership the channel through which local leaders send ISR changes to the controller.
     pub(crate) fn carry_isr_changes(&self) {
         self.replication.set_isr_channel(self.me.clone());
     }
 
-    /// Producer ids of this node.
+    /// Returns this node's pool of producer ids.
     pub const fn producer_ids(&self) -> &ProducerIds {
         &self.producer_ids
     }
 
-    /// Asks the controller for the next block of producer ids, if it is time.
+    /// Requests the next block of producer ids from the controller if the pool is running low.
     pub(crate) fn refill_producer_ids(&self) {
         if !self.producer_ids.wants_block() {
             return;
@@ -226,36 +232,42 @@ impl Membership {
         );
     }
 
-    /// The log of a replica here has failed: somebody else is to lead it, and to count it out.
+    /// Reports to the controller that the log of a local replica has failed, so that the replica loses its
+    /// leadership and leaves the ISR.
     pub(crate) fn log_failed(&self, partition: TopicPartition) {
         self.drive(|_| true, Input::Health { partition, is_failed: true });
     }
 
-    /// A replica whose log failed was made anew: once it has caught up it may be in the ISR.
+    /// Reports to the controller that a replica whose log had failed was recreated. The replica may rejoin the
+    /// ISR once it has caught up.
     pub(crate) fn log_mended(&self, partition: TopicPartition) {
         self.drive(|_| true, Input::Health { partition, is_failed: false });
     }
 
-    /// Tells the controller how the disk is. It may get lost: the metadata show whether it has arrived.
+    /// Reports the disk's health to the controller. The report may be lost; the metadata show whether it
+    /// arrived.
     pub(crate) fn report_disk(&self, report: DiskReport) {
         let Some(to) = self.controller.active_controller() else { return };
-        // The machine numbers its requests from 1, so it takes the reply for none of its own.
+        // The machine numbers its requests from 1, so it does not mistake the reply to request 0 for one of its
+        // own.
         let body = BrokerRequestBody::DiskHealth(report);
         let request = BrokerRequest { incarnation: self.incarnation, correlation: 0, body };
         self.carry_out(Effect::Send { to, request });
     }
 
-    /// A replica is here no more.
+    /// Tells the lifecycle machine that this node no longer hosts a replica of `partition`.
     pub(crate) fn replica_removed(&self, partition: TopicPartition) {
         self.drive(|_| true, Input::Removed(partition));
     }
 
-    /// Whether this is a broker that has others to leave its partitions to.
+    /// Whether this node is a broker in a cluster with other brokers, to which it can hand over its
+    /// leaderships.
     pub(crate) fn hands_over(&self) -> bool {
         self.is_member && self.cell.lock().is_ok_and(|state| state.is_driven)
     }
 
-    /// Leaves the cluster in good order: others lead what this broker led, or the time is up.
+    /// Performs a controlled shutdown. Returns when other brokers have taken over this broker's leaderships, or
+    /// after `timeout`.
     pub async fn leave(&self, limit: Duration) {
         if !self.hands_over() {
             return;
@@ -268,12 +280,13 @@ impl Membership {
         if !left {
             tracing::warn!(
                 limit_ms = limit.as_millis(),
-                "leadership was not handed over in time; the node stops nevertheless, and is fenced once it is silent"
+                "leadership was not handed over in time; the node stops anyway, and will be fenced when its session expires"
             );
         }
     }
 
-    /// Hands an input to the machine if `wants` says so, and carries out what follows.
+    /// Passes an input to the lifecycle machine if `should_handle` returns `true`, and applies the resulting
+    /// effects.
     fn drive(&self, wants: impl FnOnce(&mut State) -> bool, input: Input) {
         if !self.is_member {
             return;
@@ -299,7 +312,7 @@ impl Membership {
         }
     }
 
-    /// Carries effects out, without the lock.
+    /// Applies the lifecycle machine's effects. Must be called without the lock.
     fn finish(&self, effects: Vec<Effect>) {
         for effect in effects {
             self.carry_out(effect);
@@ -315,9 +328,9 @@ impl Membership {
                     header: request.encode().into(),
                     payload: Vec::new(),
                 };
-                // What is lost is asked for again.
+                // The machine resends lost requests.
                 if let Err(error) = self.shell.peers.send(to, Class::Control, frame) {
-                    tracing::debug!(controller = to.0, %error, "the controller cannot be asked now");
+                    tracing::debug!(controller = to.0, %error, "cannot send a request to the controller");
                 }
             }
             Effect::Registered(epoch) => self.registered(epoch),
@@ -344,39 +357,40 @@ impl Membership {
     fn stands(&self, standing: Standing) {
         match standing {
             Standing::Starting => {
-                tracing::warn!("the controller knows another registration of this broker: registering again");
+                tracing::warn!("the controller has a different registration for this broker: registering again");
             }
             Standing::Refused(why) => {
-                tracing::error!(%why, "the controller refuses to register this broker; it is tried again");
+                tracing::error!(%why, "the controller rejected this broker's registration; retrying");
             }
             Standing::Fenced => tracing::info!(
                 "this broker is fenced: it leads nothing until it has caught up with the metadata"
             ),
             Standing::Active => {
-                tracing::info!("this broker is let in: it may lead and be in sync");
+                tracing::info!("this broker is unfenced: it may lead partitions and join ISRs");
                 self.replication.registered();
             }
-            Standing::Stopping => tracing::info!("handing over what this broker leads"),
+            Standing::Stopping => tracing::info!("handing over this broker's leaderships"),
             Standing::Stopped => {}
             Standing::Unregistered => tracing::error!(
-                "an operator has taken this broker out of the cluster: it leads nothing more, and joins again only if it is started again"
+                "an operator has unregistered this broker: it leads nothing more, and joins again only if it is started again"
             ),
         }
         self.standing.send_replace(standing);
     }
 }
 
-/// Lets the next process on this disk know of a registration. Returns once that is on the device, or cannot be.
+/// Persists the broker epoch for the next process that uses this data directory. Blocks until the epoch is on
+/// disk, and only logs a warning if the write fails.
 pub(crate) fn remember(data_dir: &DataDir, epoch: BrokerEpoch) {
     if let Err(error) = data_dir.recovery_points().remember_broker_epoch(epoch) {
-        tracing::warn!(%error, "a stop of this process will count as unclean");
+        tracing::warn!(%error, "failed to persist the broker epoch; the shutdown of this process will count as unclean");
     }
 }
 
 impl Membership {
-    /// Asks the controller for another pointer into the object store. The proposal may get lost.
+    /// Proposes a new manifest pointer for a partition to the controller. The proposal may be lost.
     pub(crate) fn propose_pointer(&self, proposal: PointerProposal) {
-        // A broker that is alone sends the controller no requests, because it is the controller.
+        // The only broker of a cluster is itself the controller, so it submits the change directly.
         let is_alone = self.cell.lock().is_ok_and(|state| !state.is_driven);
         let Some(epoch) = self.epoch().filter(|_| is_alone) else {
             return self.drive(|_| true, Input::ProposePointer(proposal));
@@ -419,7 +433,7 @@ impl FrameHandler for Membership {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         match BrokerReply::decode(frame.version, &frame.header) {
             Ok(reply) => self.drive(|_| true, Input::Reply(reply)),
-            Err(error) => tracing::warn!(from = from.id.0, %error, "a reply of the controller is dropped"),
+            Err(error) => tracing::warn!(from = from.id.0, %error, "dropping a reply from the controller that cannot be decoded"),
         }
     }
 }

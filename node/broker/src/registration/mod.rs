@@ -1,12 +1,18 @@
-//! Brokers and the active controller: who lives, who may lead, and what leaders want changed.
+//! Broker registration with the active controller: liveness, eligibility for leadership, and the changes that
+//! leaders request.
 //!
-//! Two cells. [`Membership`] is the broker's side: it drives `core::registration`, which speaks to whichever node is the
-//! active controller. [`BrokerRegistrar`] is the controller's side: it answers those who speak, plans with the
-//! [controller](crate::controller), and fences whoever has fallen silent. Both run on the control runtime; a node speaks
-//! to itself through the same frames as to others. What the sides say is `core::metadata::peer`.
+//! The module has two cells:
 //!
-//! The only node of a cluster has nobody to speak to: it registers itself in the flush with which it starts, and both
-//! cells are still until another broker registers.
+//! - [`BrokerMembership`] is the broker's side. It drives the machine in `core::registration`, which sends
+//!   requests to the current active controller.
+//! - [`BrokerRegistrar`] is the controller's side. It plans each request with the
+//!   [controller](crate::controller), replies to it, and fences brokers whose heartbeats have stopped.
+//!
+//! Both run on the control runtime. A node sends itself the same frames as it sends to other nodes.
+//! `core::metadata::peer` defines the messages.
+//!
+//! The only node of a cluster needs no messages: it registers itself in the metadata flush at its start, and
+//! both cells stay idle until another broker registers.
 
 mod membership;
 pub mod producer_ids;
@@ -22,13 +28,13 @@ use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{BrokerRegistration, MetadataImage};
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 
-/// Where a broker's peers reach it.
+/// Returns the address of a broker's peer listener, or `None` if its registration has no such endpoint.
 pub(crate) fn peer_address(registration: &BrokerRegistration) -> Option<PeerAddress> {
     let endpoint = registration.endpoint(PEER_LISTENER)?;
     Some(PeerAddress { host: endpoint.host.clone(), port: endpoint.port })
 }
 
-/// Whether this node is the only broker that the cluster knows.
+/// Whether the metadata contain no broker other than `node`.
 pub(crate) fn is_alone(image: &MetadataImage, node: BrokerId) -> bool {
     image.brokers().all(|(id, _)| id == node)
 }

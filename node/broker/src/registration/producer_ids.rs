@@ -1,14 +1,14 @@
-//! Producer ids given out by this node, from blocks that the controller reserved (KIP-730).
+//! The producer ids that this node assigns, taken from blocks that the controller reserved for it (KIP-730).
 
 use highwater_core::ids::ProducerId;
 use highwater_core::metadata::ProducerIdBlock;
 use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
 
-/// When fewer are left, the next block is asked for.
+/// The pool requests the next block when fewer than this many producer ids remain.
 const LEFT_MIN: i64 = 500;
 
-/// The ids that are left.
+/// The unassigned producer ids that the controller has reserved for this node.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
     inner: Mutex<Inner>,
@@ -16,20 +16,20 @@ pub struct ProducerIds {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Next id and end of each block.
+    /// The next id and the exclusive end of each block.
     blocks: VecDeque<(i64, i64)>,
-    /// Blocks below this id are given up.
+    /// The lowest usable producer id. Blocks below it are discarded.
     floor: i64,
     is_asked: bool,
 }
 
 impl ProducerIds {
-    /// No ids yet.
+    /// Creates an empty pool.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An id that nobody has; `None` while the next block is on its way.
+    /// Returns an unused producer id, or `None` if the pool is empty until the next block arrives.
     pub fn take(&self) -> Option<ProducerId> {
         let mut inner = self.inner.lock();
         let (next, end) = inner.blocks.front_mut()?;
@@ -41,7 +41,8 @@ impl ProducerIds {
         Some(ProducerId(id))
     }
 
-    /// Gives up the blocks below `floor`, now and when they arrive. Says whether there were any.
+    /// Discards the blocks below `floor`, including blocks that arrive later. Returns whether any block was
+    /// discarded now.
     pub(crate) fn discard_below(&self, floor: ProducerId) -> bool {
         let mut inner = self.inner.lock();
         let blocks = inner.blocks.len();
@@ -50,7 +51,8 @@ impl ProducerIds {
         inner.blocks.len() < blocks
     }
 
-    /// Whether a block is to be asked for now. Says so once per block.
+    /// Returns whether the caller must request a block from the controller now. Returns `true` only once until
+    /// [`ProducerIdPool::complete_refill`] is called.
     pub(crate) fn wants_block(&self) -> bool {
         let mut inner = self.inner.lock();
         let left: i64 = inner.blocks.iter().map(|(next, end)| end - next).sum();
@@ -59,7 +61,8 @@ impl ProducerIds {
         wants
     }
 
-    /// The block asked for, or none if the controller refused.
+    /// Completes the pending refill with the controller's block, or with `None` if the controller rejected the
+    /// request.
     pub fn fill(&self, block: Option<ProducerIdBlock>) {
         let mut inner = self.inner.lock();
         inner.is_asked = false;
@@ -79,12 +82,12 @@ mod tests {
         assert_eq!(ids.take(), None);
         assert!(ids.wants_block() && !ids.wants_block());
         ids.fill(Some(ProducerIdBlock { first: ProducerId(1000), len: 1000 }));
-        assert!(!ids.wants_block(), "there are enough");
+        assert!(!ids.wants_block(), "enough ids remain");
         let taken: Vec<i64> = std::iter::from_fn(|| ids.take()).map(|id| id.0).collect();
         assert_eq!(taken, (1000..2000).collect::<Vec<_>>());
         assert!(ids.wants_block());
         ids.fill(None);
-        assert!(ids.wants_block(), "a refusal is no answer");
+        assert!(ids.wants_block(), "a rejected request is repeated");
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! The controller's side: brokers that speak are answered, brokers that are silent are fenced.
+//! The controller's side of registration. [`BrokerRegistrar`] replies to brokers' requests and fences brokers
+//! whose sessions expire.
 //!
-//! Sessions and answers follow the committed metadata, not the node's view. The view waits for the disk, and may still show a
-//! broker as active that is fenced: it would get a lease.
+//! Sessions and replies are based on the committed metadata, not on the node's view. The view waits for the
+//! disk, so it may still show a fenced broker as active, and that broker would then be granted a lease.
 
 use super::report;
 use super::{is_alone, peer_address};
@@ -26,10 +27,12 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// `refused_silence_max` over the session's time-out.
+/// The session timeout is divided by this number for a broker whose peer address refuses connections, so that a
+/// dead process is fenced sooner.
 const REFUSED_SHARE: u32 = 3;
 
-/// Where the brokers of a cluster speak to its active controller.
+/// Handles brokers' registrations, heartbeats and other requests on the active controller, and tracks their
+/// sessions.
 pub(crate) struct BrokerRegistrar {
     id: BrokerId,
     me: Weak<Self>,
@@ -47,7 +50,8 @@ impl fmt::Debug for BrokerRegistrar {
 }
 
 impl BrokerRegistrar {
-    /// It registers no broker until this node is the active controller.
+    /// Creates the registrar and registers it with the peers. It registers no broker until this node is the
+    /// active controller.
     pub(crate) fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
@@ -70,9 +74,11 @@ impl BrokerRegistrar {
         registrar
     }
 
-    /// Who the active controller is may have changed: sessions begin afresh, or end.
+    /// Handles a possible change of the active controller. Starts new sessions for all brokers if this node
+    /// became active, and ends them if it no longer is.
     pub(crate) fn controller_changed(&self) {
-        // In this order: the metadata of an active controller have all that its predecessors committed.
+        // The order matters: the metadata of an active controller include everything that its predecessors
+        // committed.
         let is_active = self.controller.is_active();
         let Some(image) = self.controller.committed_image() else { return };
         let sits = is_active && !is_alone(&image, self.id);
@@ -94,12 +100,13 @@ impl BrokerRegistrar {
         self.arm(&mut seat);
         drop(seat);
         if sits {
-            tracing::debug!("the sessions of all brokers start afresh");
+            tracing::debug!("starting new sessions for all brokers");
             self.reconsider_elections();
         }
     }
 
-    /// Metadata were applied: `before` is the image that they changed.
+    /// Handles the `committed` metadata that were applied to the image `before`: updates peer addresses and
+    /// session timeouts, and logs failures and elections.
     pub(crate) fn applied(&self, before: &MetadataImage, committed: &Committed) {
         for record in &committed.records {
             match record {
@@ -116,7 +123,8 @@ impl BrokerRegistrar {
         if committed.image.has_other_agreement(before)
             && let Some(image) = self.controller.committed_image()
         {
-            // Before the broker that has announced a longer time-out is answered, and takes its lease from that.
+            // Update the limits before replying to the broker that announced a longer timeout, because the
+            // reply grants it a lease of that length.
             let limits = self.limits(&image);
             self.with_seat(|seat| seat.sessions().configure(limits));
             self.reconsider_elections();
@@ -127,7 +135,7 @@ impl BrokerRegistrar {
         }
     }
 
-    /// The image at the start: where everybody is.
+    /// Initializes the peer addresses of all other brokers from the metadata image at the node's start.
     pub(crate) fn started(&self, image: &MetadataImage) {
         for (id, registration) in image.brokers().filter(|(id, _)| *id != self.id) {
             if let Some(address) = peer_address(registration) {
@@ -183,7 +191,7 @@ impl BrokerRegistrar {
                 tracing::info!(broker, broker_epoch = broker_epoch.0, "a broker has registered");
             }
             BrokerReplyBody::Refused(why) if is_registration => {
-                tracing::warn!(broker, %why, "a broker's registration is refused");
+                tracing::warn!(broker, %why, "rejected a broker's registration");
             }
             BrokerReplyBody::Refused(why) => {
                 tracing::warn!(broker, %why, "a broker's request is refused; it has to register anew");
@@ -192,7 +200,7 @@ impl BrokerRegistrar {
         }
         let frame = Frame::new(FrameKind::BrokerReply, BROKER_MESSAGE_VERSION, reply.encode());
         if let Err(error) = self.shell.peers.send(asker.from, Class::Control, frame) {
-            tracing::debug!(broker, %error, "a broker cannot be answered now");
+            tracing::debug!(broker, %error, "cannot send a reply to a broker");
         }
     }
 
@@ -208,7 +216,7 @@ impl BrokerRegistrar {
                 for expired in expired.iter().filter(|expired| fenced.contains(&expired.id)) {
                     let broker = expired.id.0;
                     if was_stopping(expired.id) {
-                        tracing::info!(broker, "a broker has stopped in good order; it led nothing any more");
+                        tracing::info!(broker, "a broker has shut down cleanly; it no longer led any partition");
                         continue;
                     }
                     let why = match expired.is_refused {
@@ -219,14 +227,16 @@ impl BrokerRegistrar {
                         broker,
                         silent_ms = expired.silence.as_millis(),
                         why,
-                        "a broker is fenced: it leads nothing and is in no ISR until it is back"
+                        "a broker is fenced: it leads nothing and is in no ISR until it returns"
                     );
                 }
             },
         );
     }
 
-    /// A leader commits nothing while a replica is eligible, so none may stay so by settings that apply no more.
+    /// Makes the controller re-evaluate elections under the current settings. A leader commits nothing while a
+    /// partition has an eligible leader replica (ELR), so no replica may stay eligible because of outdated
+    /// settings.
     fn reconsider_elections(&self) {
         let context = self.view.plan_context();
         self.controller.submit(|controller| controller.plan_reconsider_elections(context), |_| {});
@@ -237,14 +247,14 @@ impl BrokerRegistrar {
             |controller| controller.plan_rebalance_leaders(self.view.plan_context()),
             |moved| {
                 if let Ok(moved @ 1..) = moved {
-                    tracing::info!(partitions = moved, "preferred leaders lead again");
+                    tracing::info!(partitions = moved, "leadership has returned to preferred replicas");
                 }
             },
         );
     }
 }
 
-/// After which silence a controller fences a broker.
+/// Returns the heartbeat interval, and the session timeouts after which the controller fences a broker.
 pub fn session_limits(config: &BrokerConfig) -> SessionLimits {
     let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     let silence_max = millis(config.broker_session_timeout_ms);
@@ -255,7 +265,8 @@ pub fn session_limits(config: &BrokerConfig) -> SessionLimits {
     }
 }
 
-/// How often leaders are brought back; `None` for never.
+/// Returns the interval between preferred leader elections, or `None` if automatic leader rebalancing is
+/// disabled.
 pub fn rebalance_interval(config: &BrokerConfig) -> Option<Duration> {
     let seconds = u64::try_from(config.leader_imbalance_check_interval_seconds).unwrap_or(0);
     config.auto_leader_rebalance.then(|| Duration::from_secs(seconds.max(1)))
@@ -266,10 +277,10 @@ impl FrameHandler for BrokerRegistrar {
         let request = match BrokerRequest::decode(frame.version, &frame.header) {
             Ok(request) => request,
             Err(error) => {
-                return tracing::warn!(broker = from.id.0, %error, "a broker's request is dropped");
+                return tracing::warn!(broker = from.id.0, %error, "dropping a broker's request that cannot be decoded");
             }
         };
-        // A request that an older process of that node sent says nothing about this one (CQ-10).
+        // A request from an earlier incarnation of the node says nothing about the current incarnation (CQ-10).
         if request.incarnation != from.incarnation {
             return tracing::warn!(
                 broker = from.id.0,

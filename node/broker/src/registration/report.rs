@@ -1,4 +1,4 @@
-//! What an operator reads about elections, and the counters of them.
+//! Logs leader elections and replica failures for operators, and counts unclean elections.
 
 use crate::runtime::counters::Counters;
 use highwater_core::ids::TopicPartition;
@@ -7,11 +7,12 @@ use highwater_core::planted;
 use highwater_core::sorted::SortedMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// More elections in one batch than this are told as a sum.
+/// The maximum number of leader changes in one commit that are logged individually. If there are more, a
+/// summary line follows.
 const LINES_MAX: usize = 20;
 
-/// Tells what was elected in batches that were committed; `before` is the image that they changed. A node that has
-/// fallen behind commits many at once, so each change is held against the one before it, not against the image.
+/// Logs the leader changes in `committed`, which was applied to the image `before`. A lagging node commits many
+/// changes at once, so each change is compared with the partition's preceding state rather than with the image.
 pub(super) fn elections(before: &MetadataImage, committed: &Committed, counters: &Counters) {
     let (mut elected, mut leaderless, mut told) = (0usize, 0usize, 0usize);
     let mut newest: SortedMap<TopicPartition, &PartitionState> = SortedMap::new();
@@ -32,7 +33,7 @@ pub(super) fn elections(before: &MetadataImage, committed: &Committed, counters:
                 topic,
                 partition = index,
                 leader = ?after.leader.map(|leader| leader.0),
-                "unclean election: no complete replica is there, so records that were acknowledged may be lost"
+                "unclean election: no complete replica is available, so records that were acknowledged may be lost"
             );
             elected += 1;
             continue;
@@ -51,7 +52,8 @@ pub(super) fn elections(before: &MetadataImage, committed: &Committed, counters:
     }
 }
 
-/// Tells which replicas' logs failed, and where that leaves a partition offline.
+/// Logs the changes of disk and replica health in `committed`, including partitions that a failed log leaves
+/// offline.
 pub(super) fn failures(committed: &Committed) {
     for record in &committed.records {
         if let Record::DiskHealth { broker, fault, .. } = record {
@@ -76,17 +78,17 @@ pub(super) fn failures(committed: &Committed) {
                 topic,
                 partition,
                 broker = broker.0,
-                "the log of the last complete replica has failed: the partition is offline. Start that broker again once \
-                 its disk is in order, or see what `highwater cluster elect {topic}:{partition} --unclean` would lose. \
-                 A log that only lacked room is opened again by itself"
+                "the log of the last complete replica has failed: the partition is offline. Restart that broker once \
+                 its disk is repaired, or see what `highwater cluster elect {topic}:{partition} --unclean` would lose. \
+                 A log that only ran out of disk space is reopened automatically"
             );
         } else {
             tracing::warn!(
                 topic,
                 partition,
                 broker = broker.0,
-                "the log of a replica has failed: it leads nothing and is in no ISR until it is fetched anew, its disk \
-                 has room again, or its broker starts again"
+                "the log of a replica has failed: it leads nothing and is in no ISR until it is fetched again, its disk \
+                 has free space again, or its broker restarts"
             );
         }
     }
@@ -96,11 +98,11 @@ fn disk(broker: i32, fault: Option<DiskFault>) {
     match fault {
         Some(fault) => tracing::warn!(
             broker,
-            "a broker's disk is {fault}: it leads only partitions that have no other replica in sync with a disk that is well"
+            "a broker's disk is {fault}: it leads only partitions that have no other in-sync replica on a healthy disk"
         ),
         None => tracing::info!(
             broker,
-            "a broker's disk is well again: once its replicas have caught up, its leaders return with the next check of \
+            "a broker's disk is healthy again: once its replicas have caught up, its leaders return with the next check of \
              their balance, or with `highwater cluster elect --all`"
         ),
     }
@@ -129,7 +131,7 @@ fn tell(topic: &str, partition: i32, was: &PartitionState, after: &PartitionStat
             before,
             leader_epoch = epoch,
             elr,
-            "nobody can lead: the partition is offline until one of the eligible returns. If none will, \
+            "nobody can lead: the partition is offline until an eligible replica returns. If none will, \
              `highwater cluster elect {topic}:{partition} --unclean` shows what can be done"
         ),
     }
@@ -169,7 +171,7 @@ mod tests {
             ..PartitionState::new(vec![BrokerId(1), BrokerId(2)], vec![BrokerId(1)])
         };
         let clean = PartitionState { isr: vec![BrokerId(2)], ..both.elect(BrokerId(2)) };
-        assert_eq!(unclean_elections(&[both, clean.clone()]), 0, "2 was in sync by then");
+        assert_eq!(unclean_elections(&[both, clean.clone()]), 0, "broker 2 had joined the ISR by then");
         let unclean = PartitionState { partition_epoch: PartitionEpoch(1), ..clean };
         assert_eq!(unclean_elections(&[unclean]), 1);
     }
