@@ -1,4 +1,5 @@
-//! What the audit log says of Highwater's own requests, whose contents the protocol does not declare.
+//! Describes Highwater's own Mirror and Restore requests for the audit log. Their payloads are opaque in the
+//! protocol schema, so `Transcript` cannot decode them.
 
 use super::Outcome;
 use bytes::Bytes;
@@ -10,10 +11,12 @@ use highwater_protocol::{ErrorCode, Message};
 use highwater_tier::control as backup;
 use serde_json::{Value, json};
 
-/// The sender's permissions are not checked yet, so a longer command is not decoded here.
+/// The largest command, in bytes, that is decoded for the audit log. The limit exists because the sender has
+/// not been authorized yet.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 
-/// The change that a Mirror request asks for, if any. A mirror's client settings have its password, and are left out.
+/// Returns the change that a Mirror request attempts as JSON, or `None` if it changes nothing. Omits the
+/// mirror's client settings, which contain its password.
 pub(super) fn of_mirror(body: &Bytes) -> Option<Value> {
     use mirror::Command::*;
     let request = MirrorRequest::from_bytes(body, MirrorRequest::VERSION).ok()?;
@@ -55,7 +58,8 @@ fn definition(name: &str, mirror: &Mirror) -> Value {
     })
 }
 
-/// The change that a Restore request asks for, if any. Its metadata records have credentials, and are only counted.
+/// Returns the change that a Restore request attempts as JSON, or `None` if it changes nothing. Only counts the
+/// metadata records, because they contain credentials.
 pub(super) fn of_restore(body: &Bytes) -> Option<Value> {
     use backup::Command::*;
     if body.len() > COMMAND_BYTES_MAX {
@@ -77,7 +81,8 @@ pub(super) fn of_restore(body: &Bytes) -> Option<Value> {
     }
 }
 
-/// The controller may carry out what this node does not read, such as a command of a later release.
+/// Describes a command that this node does not decode by its size. It still needs a line, because the
+/// controller may execute it, for example if it comes from a later release.
 fn unread(body: &Bytes) -> Value {
     json!({ "unread_bytes": body.len() })
 }

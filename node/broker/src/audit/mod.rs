@@ -1,7 +1,8 @@
-//! The audit log: one line for each request that asks for a change.
+//! The audit log, which has one line for each request that attempts a change.
 //!
-//! The node that the client is connected to writes the line, when the answer leaves. Handlers know nothing of it: a [`Pending`]
-//! line travels with the request's `Responder`, and reads request and answer as they are on the wire.
+//! The node that the client is connected to writes the line when it sends the response. Request handlers are
+//! not involved: a [`PendingAuditLine`] travels with the request's `Responder`, and decodes the request and the
+//! response from their wire bytes.
 
 mod commands;
 mod registry;
@@ -15,21 +16,22 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The name of these lines in `HIGHWATER_LOG`.
+/// The `tracing` target of audit lines, which selects them in `HIGHWATER_LOG`.
 pub const TARGET: &str = "audit";
 
-/// The longest request or response in a line.
+/// The length in bytes at which a request or response is truncated in an audit line.
 const TEXT_BYTES_MAX: usize = 256 << 10;
-/// The same for a request that has changed nothing, so that a client without permissions cannot write long lines.
+/// The length in bytes at which a denied or failed request is truncated in an audit line. It is low so that a
+/// client without permissions cannot write long lines.
 const REFUSED_BYTES_MAX: usize = 2 << 10;
 const CLIENT_ID_BYTES_MAX: usize = 250;
 
-/// Who asks for a change.
+/// The user and connection that an audited request comes from.
 #[derive(Clone, Debug)]
 pub(crate) struct Actor {
     pub(crate) user: Arc<str>,
     pub(crate) from: IpAddr,
-    /// A listener's name, the web UI, or the registry's port.
+    /// The entry point of the request: a listener's name, the web UI, or the schema registry's port.
     pub(crate) via: Arc<str>,
     pub(crate) client_id: Option<Arc<str>>,
 }
@@ -40,17 +42,17 @@ impl Actor {
     }
 }
 
-/// What has become of a request.
+/// The outcome of a request, as recorded in its audit line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Done,
-    /// It is allowed, and goes on in the background.
+    /// The request was accepted, and continues in the background.
     Begun,
-    /// Some of its parts are done.
+    /// Some parts of the request succeeded and others failed.
     Partly,
     Denied,
     Failed,
-    /// It may or may not have been carried out.
+    /// The request may or may not have taken effect.
     Unknown,
 }
 
@@ -67,15 +69,15 @@ impl Outcome {
     }
 }
 
-/// A line that is written when it is dropped, so that a request which never gets an answer has one, too.
+/// An audit log line. It is written on drop, so that a request that never receives a response is also logged.
 #[derive(Debug)]
 pub(crate) struct Line {
     actor: Actor,
     action: &'static str,
-    /// JSON without secrets, like the response.
+    /// The request as JSON, with secrets removed. `response` has the same format.
     request: String,
     response: Option<String>,
-    /// `None` if the request needs no line after all.
+    /// The outcome to log. `None` suppresses the line.
     outcome: Option<Outcome>,
     errors: Option<String>,
     note: Option<&'static str>,
@@ -117,7 +119,7 @@ impl Drop for Line {
     }
 }
 
-/// Writes the line of a change that the web UI refuses by itself, so that no broker hears of it.
+/// Writes the audit line for a change that the web UI denies itself, and that therefore reaches no broker.
 pub fn denied_in_web_ui(person: &crate::security::Person, what: &serde_json::Value) {
     let mut line = Line::new(person.actor(), "WebUI", what.to_string());
     line.outcome = Some(Outcome::Denied);
@@ -127,7 +129,8 @@ fn is_on() -> bool {
     tracing::enabled!(target: TARGET, tracing::Level::INFO)
 }
 
-/// JSON in which no character breaks the line, steers a terminal or turns the text around.
+/// Escapes every character in `json` that could break the line, control a terminal or reverse the text
+/// direction, and truncates the result at about `bytes_max` bytes.
 fn printable(json: &str, bytes_max: usize) -> String {
     let mut text = String::new();
     for character in json.chars() {
@@ -138,7 +141,7 @@ fn printable(json: &str, bytes_max: usize) -> String {
             text.push(character);
         } else {
             for unit in character.encode_utf16(&mut [0; 2]) {
-                write!(text, "\\u{unit:04x}").expect("a string takes all text");
+                write!(text, "\\u{unit:04x}").expect("writing to a String cannot fail");
             }
         }
     }

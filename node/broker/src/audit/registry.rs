@@ -1,18 +1,20 @@
-//! What the audit log says of calls to the schema registry.
+//! Creates the audit lines for HTTP requests to the schema registry.
 
 use super::{Actor, Line, Outcome};
 use bytes::Bytes;
 use highwater_registry::{Request, Response};
 use serde_json::{Value, json};
 
-/// A longer body is not parsed for its line.
+/// The largest HTTP body, in bytes, that is parsed for an audit line.
 const BODY_BYTES_MAX: usize = 64 << 10;
-/// The fields of a body that are shown. Schemas are long, and their rules and metadata may have credentials.
+/// The fields of an HTTP body that appear in the audit line. Schemas are omitted because they are long, and
+/// their rules and metadata may contain credentials.
 const SHOWN: [&str; 8] =
     ["id", "version", "schemaType", "compatibility", "compatibilityGroup", "normalize", "alias", "mode"];
 
 impl Line {
-    /// Begins the line of a call, if it may change the registry.
+    /// Starts the audit line of a schema registry request. Returns `None` if the request cannot change the
+    /// registry or auditing is disabled.
     pub(crate) fn of_registry(actor: Actor, method: &str, target: &str, body: &Bytes) -> Option<Self> {
         if method == "GET"
             || !super::is_on()
@@ -24,7 +26,7 @@ impl Line {
         Some(Self::new(actor, "SchemaRegistry", request.to_string()))
     }
 
-    /// Writes it.
+    /// Derives the outcome from the registry's HTTP response, and writes the audit line by dropping it.
     pub(crate) fn finish_with(mut self, response: &Response) {
         let outcome = match response.status {
             200..300 => Outcome::Done,
@@ -50,7 +52,7 @@ fn summary(body: &[u8]) -> Option<Value> {
             fields.retain(|name, _| SHOWN.contains(&name.as_str()));
             Some(Value::Object(fields))
         }
-        // A deletion answers with the versions that are gone.
+        // The response to a deletion lists the deleted versions.
         Value::Array(versions) if versions.iter().all(Value::is_number) => Some(Value::Array(versions)),
         version @ Value::Number(_) => Some(version),
         _ => None,

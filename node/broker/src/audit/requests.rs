@@ -1,4 +1,4 @@
-//! Which requests of a connection get a line, and what their answers say about the outcome.
+//! Selects the requests of a connection that get an audit line, and derives each outcome from the response.
 
 use super::transcript::Transcript;
 use super::{Actor, Line, Outcome, commands};
@@ -11,14 +11,16 @@ use highwater_protocol::{Api, ApiKey, ErrorCode, Length, Message, Reader};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-/// A consumer that assigns its own partitions commits just as a tool resets offsets. It is taken for a consumer after this number of
-/// commits to one group, with no longer pause between them.
+/// The number of consecutive commits to one group, at most [`COMMIT_PAUSE_MAX`] apart, after which a connection
+/// counts as a consumer and its commits are no longer audited. A consumer with manually assigned partitions
+/// sends the same request as a tool that resets offsets.
 const COMMITS_OF_CONSUMER: u32 = 10;
 const COMMIT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const CONSUMER_NOTE: &str =
     "this connection commits like a consumer: no more lines until it pauses or changes the group";
 
-/// Whether a request only reads, or is the daily work of producers and consumers. A new request gets a line until it is listed here.
+/// Whether a request type is exempt from auditing, because it is read-only or part of the normal work of
+/// producers and consumers. A new request type is audited until it is listed here.
 #[rustfmt::skip]
 const fn is_routine(key: ApiKey) -> bool {
     use ApiKey::*;
@@ -36,16 +38,18 @@ const fn is_routine(key: ApiKey) -> bool {
     )
 }
 
-/// What the audit log remembers of one connection.
+/// The per-connection state that decides which requests get an audit line.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// Whether a person in the web UI is behind it. Then records and commits are no routine.
+    /// Whether the connection acts for a web UI user. If so, all its Produce and OffsetCommit requests are
+    /// audited.
     is_web_ui: bool,
-    /// The group of the last commits from outside a group, their number, and the time of the last.
+    /// The hash of the group id in the latest commit from outside a group. `commit_count` counts the
+    /// consecutive commits to that group, and `last_commit_at` is the time of the latest.
     committed_group: u64,
     commits: u32,
     committed_at: Instant,
-    /// The last command of a mirror or a backup. Such commands are sent again until they are done.
+    /// The hash of the latest mirror or backup command. Clients resend such a command until it completes.
     command: Option<u64>,
 }
 
@@ -54,7 +58,7 @@ impl History {
         Self { is_web_ui: true, ..Self::default() }
     }
 
-    /// Whether a request may need a line. This is all that produce and fetch pay.
+    /// Whether a request may need an audit line. This check is the only cost of auditing for Produce and Fetch.
     #[inline]
     pub(crate) fn selects(&mut self, key: ApiKey, raw: &Raw, now: Instant) -> bool {
         match key {
@@ -65,6 +69,8 @@ impl History {
         }
     }
 
+    /// Counts an OffsetCommit, and returns whether it looks like an offset reset by a tool rather than a
+    /// consumer's commit.
     fn is_reset(&mut self, raw: &Raw, now: Instant) -> bool {
         let Some(group) = group_of_outsider(raw).map(digest) else { return false };
         let goes_on = group == self.committed_group && now.since(self.committed_at) <= COMMIT_PAUSE_MAX;
@@ -74,7 +80,8 @@ impl History {
         self.commits <= COMMITS_OF_CONSUMER
     }
 
-    /// Begins the line of a request that [`Self::selects`] has selected, unless it cannot change anything.
+    /// Starts the audit line of a request that [`Self::should_audit`] has selected. Returns `None` if the
+    /// request cannot change anything or auditing is disabled.
     pub(crate) fn begin(
         &mut self,
         actor: Actor,
@@ -95,7 +102,7 @@ impl History {
         Some(Box::new(Pending { line, answer, is_dry_run: false, is_repeated, is_automatic: false }))
     }
 
-    /// Begins the line of a topic's automatic creation.
+    /// Starts the audit line for the automatic creation of a topic.
     pub(crate) fn begin_automatic(actor: Actor, raw: &Raw) -> Option<Box<Pending>> {
         let mut pending = Self::default().begin(actor, raw, None)?;
         pending.is_automatic = true;
@@ -132,7 +139,8 @@ fn digest(bytes: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// The group of a commit that names no generation. Only its first two fields are read, since members commit all the time.
+/// Returns the group id of an OffsetCommit without a generation, or `None` for a member's commit. Decodes only
+/// the first two fields, because members commit very often.
 fn group_of_outsider(raw: &Raw) -> Option<&[u8]> {
     let is_flexible = OffsetCommitRequest::FLEXIBLE.contains(raw.header.api_version);
     let mut reader = Reader::new(&raw.body);
@@ -141,7 +149,8 @@ fn group_of_outsider(raw: &Raw) -> Option<&[u8]> {
     (reader.i32().ok()? < 0).then_some(group)
 }
 
-/// A member that leaves names itself alone, by its id. Java's admin client also gives itself away in its default reason.
+/// Whether a LeaveGroup request removes other members, as an admin client's does. A member that leaves names
+/// only itself, by member id. Java's admin client is also recognizable by its default reason.
 fn removes_others(raw: &Raw) -> bool {
     let request = LeaveGroupRequest::from_bytes(&raw.body, raw.header.api_version).unwrap_or_default();
     match &request.members[..] {
@@ -153,7 +162,7 @@ fn removes_others(raw: &Raw) -> bool {
     }
 }
 
-/// How an answer is read.
+/// Selects how the response to an audited request is decoded.
 #[derive(Clone, Copy, Debug)]
 enum Answer {
     Kafka(&'static Api, i16),
@@ -161,24 +170,26 @@ enum Answer {
     Restore,
 }
 
-/// A line that waits for the answer to its request.
+/// An audit line that waits for the response to its request.
 #[derive(Debug)]
 pub(crate) struct Pending {
     line: Line,
     answer: Answer,
     is_dry_run: bool,
+    /// Whether the request repeats the connection's previous mirror or backup command.
     is_repeated: bool,
     is_automatic: bool,
 }
 
 impl Pending {
-    /// Writes the line. `frame` begins with the response header.
+    /// Derives the outcome from the response and writes the audit line, unless the line is redundant. `frame`
+    /// starts with the response header.
     pub(crate) fn finish(mut self, frame: &Bytes) {
         let outcome = self.read(frame).unwrap_or(Outcome::Unknown);
-        // Tools try a change before they make it, so a denied dry run may be all that comes of an attempt.
+        // Tools validate a change before they make it, so a denied dry run may be the only trace of an attempt.
         let is_only_tried = self.is_dry_run && outcome != Outcome::Denied;
         let still_waits = self.is_repeated && outcome == Outcome::Begun;
-        // A client asks for its topic again and again, and a warning already says why it is not created.
+        // A client requests its topic repeatedly, and a warning already explains why the topic is not created.
         let will_recur = self.is_automatic && outcome == Outcome::Failed;
         self.line.outcome = if is_only_tried || still_waits || will_recur { None } else { Some(outcome) };
     }
@@ -200,7 +211,8 @@ impl Pending {
         if response.has_success && outcome != Outcome::Done {
             outcome = Outcome::Partly;
         }
-        // Only the answer has the ACLs that a filter has found, the id of a token, and the offset of a record.
+        // Only the response contains the ACLs that a filter matched, the id of a token, or the offset of a
+        // record.
         let names_the_change =
             matches!(key, ApiKey::DeleteAcls | ApiKey::CreateDelegationToken | ApiKey::Produce);
         if outcome == Outcome::Partly || (outcome == Outcome::Done && names_the_change) {
@@ -224,7 +236,8 @@ impl Pending {
     }
 }
 
-/// Whether a change may take effect in spite of this error: it may have been appended before the leader changed.
+/// Whether a change may take effect despite this error, because it may have been appended before a timeout or a
+/// leader change.
 const fn leaves_doubt(code: ErrorCode) -> bool {
     use ErrorCode::*;
     matches!(

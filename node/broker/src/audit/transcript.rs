@@ -1,7 +1,8 @@
-//! Writes any message of Kafka's protocol as JSON, by its declaration, and leaves out what may be secret.
+//! Renders any Kafka protocol message as JSON for the audit log, guided by the message's schema, and omits
+//! possible secrets.
 //!
-//! Bytes are never shown: they are records, salts, passwords and the keys of tokens. The value of a setting is shown only if the
-//! setting is known, and known to be no secret.
+//! Byte fields are always hidden, because they hold records, salts, passwords and token HMACs. A setting's
+//! value appears only if the setting is known and not sensitive.
 
 use super::TEXT_BYTES_MAX;
 use bytes::Bytes;
@@ -13,7 +14,8 @@ use highwater_protocol::schema::{FieldSchema, Schema, Type};
 use highwater_protocol::{Api, DecodeError, ErrorCode, Length, Reader, Uuid};
 use std::fmt::{Display, Write};
 
-/// Free text, which may quote a secret, and fields that say nothing about the change.
+/// The fields omitted from audit lines: free text, which may quote a secret, and fields that are irrelevant to
+/// the change.
 const OMITTED: [&str; 8] = [
     "error_message",
     "record_errors",
@@ -24,24 +26,25 @@ const OMITTED: [&str; 8] = [
     "throttle_time_ms",
     "timeout_ms",
 ];
-/// No valid name of a topic, a setting or an ACL is longer.
+/// The length in bytes at which a string is truncated. No valid name of a topic, setting or ACL is longer.
 const STRING_BYTES_MAX: usize = 1000;
 const HIDDEN: &str = "[hidden]";
 
-/// What a message says.
+/// A request or response rendered as JSON, with the facts that determine its audit outcome.
 #[derive(Debug, Default)]
 pub(super) struct Transcript {
-    /// It ends soon after [`TEXT_BYTES_MAX`]. The other fields are about the whole message.
+    /// The message as JSON, truncated shortly after [`TEXT_BYTES_MAX`] bytes. The other fields cover the entire
+    /// message.
     pub(super) json: String,
-    /// Each error once.
+    /// The distinct error codes in the message.
     pub(super) errors: Vec<ErrorCode>,
-    /// Whether some part is answered without an error.
+    /// Whether at least one part of the response has no error.
     pub(super) has_success: bool,
     pub(super) is_dry_run: bool,
 }
 
 impl Transcript {
-    /// The image gives names to the ids of topics.
+    /// Transcribes a request body. `image`, if given, resolves topic ids to names.
     pub(super) fn of_request(
         api: &Api,
         version: i16,
@@ -53,7 +56,7 @@ impl Transcript {
         Ok(walk.found)
     }
 
-    /// `frame` begins with the response header.
+    /// Transcribes a response. `frame` starts with the response header.
     pub(super) fn of_response(api: &Api, version: i16, frame: &Bytes) -> Result<Self, DecodeError> {
         let mut walk = Walk::new(api, version, frame);
         let _correlation_id = walk.reader.i32()?;
@@ -63,13 +66,15 @@ impl Transcript {
     }
 }
 
+/// Decodes a message field by field according to its schema, and builds its [`MessageTranscript`].
 struct Walk<'a> {
     reader: Reader<'a>,
     version: i16,
     is_flexible: bool,
     image: Option<&'a MetadataImage>,
     is_in_omitted_field: bool,
-    /// The last field called `name`. That of a setting stands before its value.
+    /// The value of the latest field called `name`. A setting's name precedes its value, and decides whether
+    /// the value is hidden.
     name: &'a str,
     codes_read: usize,
     found: Transcript,
@@ -148,7 +153,7 @@ impl<'a> Walk<'a> {
         }
         self.is_in_omitted_field = was_omitted;
         self.put(&'}');
-        // An outer code without an error says nothing about the parts that have their own.
+        // A successful outer error code says nothing about nested parts that have their own error codes.
         let is_innermost = self.codes_read == codes_before + 1;
         self.found.has_success |= is_innermost && own_code == Some(ErrorCode::None);
         self.skip_tagged_fields()
@@ -229,7 +234,7 @@ impl<'a> Walk<'a> {
 
     fn put(&mut self, json: &dyn Display) {
         if self.is_writing() {
-            write!(self.found.json, "{json}").expect("a string takes all text");
+            write!(self.found.json, "{json}").expect("writing to a String cannot fail");
         }
     }
 
@@ -251,7 +256,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Whether the value of a setting may stand in a log. An unknown name may be that of a password, misspelt.
+/// Whether a setting's value may appear in the audit log. The value of an unknown setting is hidden, because
+/// the name may be a misspelt password setting.
 fn is_public(name: &str, value: &str) -> bool {
     let is_url_with_credentials = value.contains("://") && value.contains(['@', '?']);
     if is_url_with_credentials || name.len() > STRING_BYTES_MAX {
@@ -262,7 +268,8 @@ fn is_public(name: &str, value: &str) -> bool {
     definition.is_some_and(|definition| !definition.is_sensitive())
 }
 
-/// What a number means in a field of a struct.
+/// Returns the name of the enum value `code` in the field `field` of the struct `owner`, or `None` if the field
+/// or value is unknown.
 fn word(owner: &str, field: &str, code: i8) -> Option<&'static str> {
     let among =
         |words: &[(i8, &'static str)]| words.iter().find(|(known, _)| *known == code).map(|(_, word)| *word);

@@ -1,7 +1,8 @@
-//! The table of a node's doors: for each port, who gets in and with which rights.
+//! The listener access table, which states for each of a node's ports who may connect and with which
+//! permissions.
 //!
-//! It is derived once, at the start. The listeners, the port for nodes and the page all take their locks from it, and the log,
-//! `config explain` and the page show it.
+//! The table is derived once, at startup. The client listeners, the peer listener and the web UI take their
+//! authentication requirements from it. The log, `config explain` and the web UI display it.
 
 use super::node_door::{Demand, LOGIN, NodeDoor, TLS};
 use super::{AdminListener, HostPort, HttpAccess, NodeConfig};
@@ -13,19 +14,19 @@ use serde::Serialize;
 use std::fmt;
 use std::net::Ipv4Addr;
 
-/// What a door leads to.
+/// The service that one of the node's ports provides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// The listener for clients of this name.
+    /// The client listener with this name.
     Clients(String),
-    /// The listener for other nodes.
+    /// The peer listener, to which other nodes connect.
     Nodes,
     Page,
-    /// Metrics and health, on the page's port.
+    /// Metrics and health checks, which share the admin port with the web UI.
     Metrics,
     /// The schema registry.
     Schemas,
-    /// Records over HTTP.
+    /// The HTTP port for producing and consuming records.
     Http,
 }
 
@@ -48,20 +49,21 @@ impl Serialize for Port {
     }
 }
 
-/// One row of the table.
+/// One row of the [`ListenerAccessTable`]: who may connect to a port, and with which permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DoorRow {
-    /// What it leads to.
+    /// The service that the port provides.
     pub port: Port,
-    /// Where it listens.
+    /// The address that the port is bound to.
     pub address: String,
-    /// Whether its connections are encrypted.
+    /// Whether connections to the port are encrypted.
     pub has_tls: bool,
-    /// Who gets in, in words.
+    /// A human-readable description of who may connect.
     pub who: String,
-    /// What they may do, in words.
+    /// A human-readable description of what connected callers may do.
     pub rights: &'static str,
-    /// Whether somebody without a password or a certificate can read records here, although no ACL allows it.
+    /// Whether a caller without a password or certificate can read records through this port, although no ACL
+    /// allows it.
     pub is_open: bool,
 }
 
@@ -73,30 +75,31 @@ impl fmt::Display for DoorRow {
     }
 }
 
-/// See the [module](self).
+/// The authentication requirements and permissions of all of a node's ports, derived from its configuration at
+/// startup.
 #[derive(Clone, Debug, Default)]
 pub struct Doors {
-    /// The table.
+    /// One row for each enabled port, for display and warnings.
     pub rows: Vec<DoorRow>,
-    /// The locks of the listener for nodes.
+    /// The TLS and authentication requirements of the peer listener.
     pub nodes: NodeDoor,
-    /// Whether the page stays shut without a password, also to this machine.
+    /// Whether the web UI denies access without a password, even to connections from the local machine.
     pub page_needs_password: bool,
-    /// Which of the cluster's users can log in to the web UI; `None` if none can.
+    /// How the cluster's users can log in to the web UI; `None` if none of them can.
     pub page_users: Option<HttpAccess>,
-    /// Who gets in at the schema registry.
+    /// The authentication rules of the schema registry's port.
     pub schemas: HttpAccess,
-    /// Who gets in at the HTTP port for records.
+    /// The authentication rules of the HTTP port for records.
     pub http: HttpAccess,
-    /// Whether some client must log in, or ACLs limit what clients do.
+    /// Whether at least one client listener requires authentication, or ACLs are enabled.
     limits_clients: bool,
 }
 
-/// The listener whose `ssl` settings the schema registry's port has.
+/// The listener name under which the schema registry's port looks up its `ssl` settings.
 pub const SCHEMAS_LISTENER: &str = "SCHEMAS";
-/// The same for the admin port.
+/// The listener name under which the admin port looks up its `ssl` settings.
 pub const ADMIN_LISTENER: &str = "ADMIN";
-/// The same for the HTTP port for records.
+/// The listener name under which the HTTP port for records looks up its `ssl` settings.
 pub const HTTP_LISTENER: &str = "HTTP";
 
 const EVERYTHING: &str = "everything";
@@ -115,7 +118,8 @@ impl Doors {
             rows.push(client_door(fixed, listener, proof));
         }
         let page_needs_password = if config.listeners.is_empty() {
-            // A controller has no clients, but its page reads every record from the brokers, as a node.
+            // A controller has no clients, but its web UI can read every record from the brokers, with a node's
+            // permissions.
             has_acls || nodes.has_any_demand()
         } else {
             has_acls || listeners_that_ask == config.listeners.len()
@@ -124,7 +128,8 @@ impl Doors {
         let names = Vec::from_iter(config.listeners.iter().map(|listener| listener.name.clone()));
         let page_users = if listeners_that_ask > 0 { page_users(fixed, names.clone()) } else { None };
         rows.extend(admin_doors(config, page_needs_password, page_users.as_ref()));
-        // A listener that asks nothing may be bound to loopback, so it is no reason to let strangers in here.
+        // A listener without authentication may be bound to loopback, so it does not justify unauthenticated
+        // access to this port.
         let schemas = HttpAccess::of(fixed, SCHEMAS_LISTENER, names.clone(), listeners_that_ask > 0);
         if let Some(at) = &config.schemas {
             rows.push(http_door(fixed, Port::Schemas, at, &schemas, "highwater.schemas.tls"));
@@ -144,19 +149,20 @@ impl Doors {
         }
     }
 
-    /// The row of a port, if the node has it.
+    /// Returns the row for `port`, or `None` if that port is disabled.
     pub fn row(&self, port: &Port) -> Option<&DoorRow> {
         self.rows.iter().find(|door| door.port == *port)
     }
 
-    /// Notes where a port really listens.
+    /// Records the address that a port was actually bound to.
     pub fn bound(&mut self, port: &Port, address: impl fmt::Display) {
         if let Some(door) = self.rows.iter_mut().find(|door| door.port == *port) {
             door.address = address.to_string();
         }
     }
 
-    /// One line about all doors that give a stranger more than the settings lead one to expect, with how to close them.
+    /// Returns one warning that lists all ports that give unauthenticated callers more access than the other
+    /// settings suggest, with advice on securing them. `None` if there are no such ports.
     pub fn warning(&self) -> Option<String> {
         let mut open = Vec::new();
         for door in self.rows.iter().filter(|door| door.is_open) {
@@ -197,7 +203,8 @@ fn how_to_close(port: &Port) -> String {
     }
 }
 
-/// What every client of a listener must show, if anything.
+/// Describes the credentials that every client of a listener must present. `None` if the listener requires no
+/// authentication.
 fn proof_of_clients(settings: ListenerSettings<'_>) -> Option<String> {
     let protocol = settings.protocol();
     let needs_certificate = protocol.has_tls && settings.client_auth() == ClientAuth::Required;
@@ -244,7 +251,7 @@ fn http_door(
     door_of_users(fixed, port, at.to_string(), has_tls, proof)
 }
 
-/// A door behind which each user has its own rights.
+/// Builds the row of a port on which each user has their own permissions, according to the ACLs.
 fn door_of_users(
     fixed: &ConfigMap,
     port: Port,
@@ -305,7 +312,8 @@ fn admin_has_tls(fixed: &ConfigMap) -> bool {
 }
 
 fn page_users(fixed: &ConfigMap, listeners: Vec<String>) -> Option<HttpAccess> {
-    // Probes share this port, and their handshakes could fail. So it requests certificates only by its own `ssl.client.auth`.
+    // Health probes share this port, and a certificate request could fail their handshakes. So the port
+    // requests client certificates only if its own `ssl.client.auth` says so.
     let access = HttpAccess { port: ADMIN_LISTENER, needs_login: true, listeners, trusts_as: None };
     let proofs = access.proofs(ListenerSettings::fixed(fixed, ADMIN_LISTENER));
     let admits_somebody =

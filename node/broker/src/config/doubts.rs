@@ -1,17 +1,19 @@
-//! Values that are legal, and that nobody can have meant.
+//! Detects setting values that are valid but almost certainly unintended, because they include a trailing
+//! comment or quotes.
 
 use super::Origin;
 use highwater_core::config::{Definition, Kind};
 
-/// What is odd about a value where it was written, for whoever wrote it.
+/// Returns a warning if `value` appears to include a trailing comment or surrounding quotes that its source
+/// does not strip.
 pub(super) fn doubt(value: &str, definition: &Definition, origin: &Origin) -> Option<String> {
     let takes_all_of_a_line = match origin {
         Origin::File(_, line) => line.is_some(),
-        // Files of variables for containers have no quotes and no comments behind values either.
+        // Environment files for containers also support neither quotes nor trailing comments.
         Origin::Environment(_) => true,
         Origin::CommandLine(_) => false,
     };
-    // A password or a program's own text may have anything in it.
+    // Passwords and `.rules` settings may contain any character.
     if !takes_all_of_a_line || definition.kind == Kind::Password || definition.name.ends_with(".rules") {
         return None;
     }

@@ -1,24 +1,25 @@
-//! Settings in variables of the environment: our own, and those of container images of Kafka.
+//! Maps environment variables to settings: Highwater's own variables, and those of Kafka's container images.
 //!
 //! | variable | setting |
 //! | --- | --- |
 //! | `HIGHWATER_LOG_RETENTION_MS`, `HIGHWATER_ACKS_DURABLE` | `log.retention.ms`, `highwater.acks.durable` |
-//! | `KAFKA_LOG_RETENTION_MS`, as Apache's image has it | `log.retention.ms` |
-//! | `KAFKA_CFG_LOG_RETENTION_MS`, as Bitnami's image has it | `log.retention.ms` |
+//! | `KAFKA_LOG_RETENTION_MS`, as in Apache's image | `log.retention.ms` |
+//! | `KAFKA_CFG_LOG_RETENTION_MS`, as in Bitnami's image | `log.retention.ms` |
 //!
-//! Where a setting's name has more than dots, Apache's image writes `__` for `_` and `___` for `-`; so do we. Bitnami's
-//! knows the names of two protocols instead.
+//! For other separators than dots, Apache's image writes `__` for `_` and `___` for `-`, and so does Highwater.
+//! Bitnami's image instead special-cases the protocol names `SASL_SSL` and `SASL_PLAINTEXT`.
 
 use highwater_core::config::BROKER;
 
-/// What our own variables begin with.
+/// The prefix of Highwater's own environment variables.
 const OWN: &str = "HIGHWATER_";
-/// What the variables of images begin with.
+/// The prefix of the environment variables of Kafka's container images.
 const IMAGES: &str = "KAFKA_";
-/// What those of Bitnami's image begin with.
+/// The prefix of the environment variables of Bitnami's Kafka image.
 const BITNAMI: &str = "KAFKA_CFG_";
 
-/// Variables of images and of Kafka's scripts that are about Java, its logs, or the image itself.
+/// `KAFKA_` variables that are not broker settings: they configure Java, its logging, Kafka's scripts or the
+/// image itself.
 const NO_SETTINGS: [&str; 30] = [
     "KAFKA_BASE_DIR",
     "KAFKA_CERTS_DIR",
@@ -52,16 +53,17 @@ const NO_SETTINGS: [&str; 30] = [
     "KAFKA_VOLUME_DIR",
 ];
 
-/// Whose variables are weaker: the images' are read first.
+/// The convention that an environment variable follows, in rising precedence: Highwater's variables override
+/// those of Kafka's images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// An image of Kafka.
+    /// A `KAFKA_` variable of a Kafka container image.
     Image,
-    /// This program.
+    /// A `HIGHWATER_` variable.
     Own,
 }
 
-/// Who reads a variable of this name as a setting, if anybody.
+/// Returns the convention under which a variable is a setting, or `None` if the variable is not a setting.
 pub(super) fn source(variable: &str, value: &str) -> Option<Source> {
     let source = match (variable.strip_prefix(OWN), variable.strip_prefix(IMAGES)) {
         (Some(_), _) => Source::Own,
@@ -71,7 +73,7 @@ pub(super) fn source(variable: &str, value: &str) -> Option<Source> {
     (!is_service(variable, value)).then_some(source)
 }
 
-/// The setting that a variable is meant for. There need not be one of that name.
+/// Converts a variable's name to a setting's name. The setting does not necessarily exist.
 pub(super) fn setting(variable: &str) -> String {
     if let Some(rest) = variable.strip_prefix(BITNAMI) {
         let name = rest.to_ascii_lowercase().replace('_', ".");
@@ -81,7 +83,7 @@ pub(super) fn setting(variable: &str) -> String {
     let rest = variable.strip_prefix(if is_own { OWN } else { IMAGES }).unwrap_or(variable);
     let name = rest.to_ascii_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
     let name = name.replace('\0', "_");
-    // Our own settings need not say the name twice.
+    // Variables for `highwater.*` settings need not repeat the word `HIGHWATER`.
     let full = format!("highwater.{name}");
     if is_own && BROKER.definition(&name).is_none() && BROKER.definition(&full).is_some() {
         return full;
@@ -89,7 +91,8 @@ pub(super) fn setting(variable: &str) -> String {
     name
 }
 
-/// Kubernetes tells every container of a service named `kafka` by `KAFKA_SERVICE_HOST`, `KAFKA_PORT=tcp://...` and more.
+/// Whether Kubernetes injected the variable to announce a service. A service named `kafka` yields
+/// `KAFKA_SERVICE_HOST`, `KAFKA_PORT=tcp://...` and others in every container.
 fn is_service(variable: &str, value: &str) -> bool {
     let has = |part: &str| variable.contains(part);
     let is_link = variable.ends_with("_SERVICE_HOST")

@@ -1,40 +1,41 @@
-//! The data of `highwater config explain`: what every setting is, what it is set to, and by whom.
+//! Provides the data for `highwater config explain`: each setting's meaning, value and origin.
 
 use super::{NodeConfig, value_of};
 use highwater_core::config::{BROKER, Class, ConfigMap, GROUP, TOPIC, group_synonym, topic_synonyms};
 use serde::Serialize;
 
-/// A broker setting as it holds.
+/// A broker setting's effective value, origin and documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Explanation {
     pub name: &'static str,
-    /// Its value; `None` if there is none, or if it is never shown.
+    /// The effective value; `None` if the setting has no value or is sensitive.
     pub value: Option<String>,
-    /// Where it was set: a file with its line, a variable, a flag, or `default`.
+    /// The origin of the value: a file and line, a variable, a flag, or `default`.
     pub source: String,
-    /// `implemented`, `accepted` or `refused`.
+    /// The setting's support level: `implemented`, `accepted` or `refused`.
     pub class: &'static str,
-    /// Its type, in capitals as Kafka writes it.
+    /// The setting's type, in upper case as Kafka writes it.
     pub kind: String,
-    /// What it means.
+    /// The setting's documentation.
     pub doc: &'static str,
 }
 
-/// A topic setting, and what is done with it.
+/// The documentation and support level of a topic or group setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TopicSetting {
     pub name: &'static str,
-    /// `honoured`, `accepted` (kept and shown, without effect yet) or `refused` (any value but the default).
+    /// The setting's support level: `honoured`, `accepted` (stored and displayed, but without effect yet) or
+    /// `refused` (any value except the default is rejected).
     pub class: &'static str,
-    /// The default if nobody says anything.
+    /// The built-in default value, if the setting has one.
     pub default: Option<&'static str>,
-    /// The broker settings that hold where the topic or group sets none, strongest first.
+    /// The broker settings that apply if the topic or group does not set a value, highest precedence first.
     pub broker_settings: Vec<&'static str>,
-    /// What it means.
+    /// The setting's documentation.
     pub doc: &'static str,
 }
 
-/// Every broker setting in alphabetical order.
+/// Explains every broker setting, in alphabetical order.
 pub fn explain(config: &NodeConfig) -> Vec<Explanation> {
     let empty = ConfigMap::new();
     let explanation = |definition: &'static highwater_core::config::Definition| {
@@ -54,12 +55,12 @@ pub fn explain(config: &NodeConfig) -> Vec<Explanation> {
     explanations
 }
 
-/// Every topic setting in alphabetical order.
+/// Returns every topic setting, in alphabetical order.
 pub fn topic_settings() -> Vec<TopicSetting> {
     resource_settings(&TOPIC, |name| topic_synonyms(name).iter().map(|synonym| synonym.name).collect())
 }
 
-/// Every group setting in alphabetical order.
+/// Returns every group setting, in alphabetical order.
 pub fn group_settings() -> Vec<TopicSetting> {
     resource_settings(&GROUP, |name| group_synonym(name).into_iter().collect())
 }

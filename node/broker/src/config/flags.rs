@@ -1,13 +1,15 @@
-//! `--listen` and `--advertise`: one address each, where files and variables have a list with a name for every address.
+//! Applies `--listen` and `--advertise`. Each flag takes one address, whereas files and variables hold a list
+//! of named addresses.
 //!
-//! | written down | what `--listen HOST:PORT` makes of it |
+//! | already configured | effect of `--listen HOST:PORT` |
 //! | --- | --- |
-//! | one listener for clients | it moves to that address and keeps its name |
-//! | several | the one with the same port moves, else PLAINTEXT, else the first; the others are not opened |
-//! | an advertised address alone | clients are told it: whoever starts a container knows its address from outside |
-//! | an advertised address beside `listeners`, in the same file or both in variables | it belongs to the address there, and goes with it |
+//! | one client listener | the listener moves to that address and keeps its name |
+//! | several client listeners | the one with the same port moves, else PLAINTEXT, else the first; the others are not opened |
+//! | only an advertised address | it is still advertised, because whoever starts a container knows its external address |
+//! | an advertised address with `listeners`, in the same file or both in variables | it belongs to that listener's address, and is dropped with it |
 //!
-//! Listeners of controllers stay as they are. Whatever is not used is a warning, which says why.
+//! Controller listeners are unchanged. Each configured address that is dropped causes a warning with the
+//! reason.
 
 use super::{Loader, effective_text};
 use highwater_core::config::list;
@@ -16,16 +18,16 @@ use highwater_host::{CLIENT_PORT, HostPort};
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
-/// The listener of whoever names none.
+/// The listener name that applies when the configuration names none.
 const USUAL: &str = "PLAINTEXT";
 
-/// `NAME://HOST:PORT`, as it was written down.
+/// One `NAME://HOST:PORT` entry of `listeners` or `advertised.listeners`, as configured.
 #[derive(Clone, Debug)]
 struct Endpoint {
     text: String,
-    /// In capitals.
+    /// The listener name, in upper case.
     name: String,
-    /// `None` if it is no address, which is told later.
+    /// The parsed address. `None` if it is invalid; validation reports that later.
     at: Option<HostPort>,
 }
 
@@ -38,7 +40,8 @@ impl Endpoint {
 }
 
 impl Loader {
-    /// Adds `--listen HOST:PORT`, which may have a listener's name in front: where clients connect, and nowhere else.
+    /// Applies `--listen HOST:PORT`, optionally prefixed with a listener name. The address replaces all
+    /// configured client listeners.
     #[must_use]
     pub fn listen(mut self, address: &str) -> Self {
         let (before, controllers) = self.endpoints(LISTENERS);
@@ -80,17 +83,17 @@ impl Loader {
         self.flag("--listen", LISTENERS, &all)
     }
 
-    /// Adds `--advertise HOST:PORT`, which may have a listener's name in front: where clients of that listener are told to
-    /// connect.
+    /// Applies `--advertise HOST:PORT`, optionally prefixed with a listener name, which sets the address
+    /// advertised to that listener's clients.
     #[must_use]
     pub fn advertise(mut self, address: &str) -> Self {
         let (clients, _) = self.endpoints(LISTENERS);
         let is_known = |name: &str| clients.iter().any(|listener| listener.name == name);
         let (name, at) = match (address.split_once("://"), clients.as_slice()) {
             (Some((name, at)), _) if is_known(&name.to_ascii_uppercase()) => (name.to_ascii_uppercase(), at),
-            // `http://` or PLAINTEXT:// in front of the address of the only one there is
+            // The prefix, such as `http://` or `PLAINTEXT://`, names no listener, but there is only one.
             (Some((_, at)), [only]) => (only.name.clone(), at),
-            // Nobody has written down any, so there is the usual one.
+            // No listener is configured, so the default listener applies.
             (Some((_, at)), []) => (USUAL.to_owned(), at),
             (Some((name, at)), _) => (name.to_ascii_uppercase(), at),
             (None, [only]) => (only.name.clone(), address),
@@ -113,7 +116,8 @@ impl Loader {
         self.flag("--advertise", ADVERTISED, &endpoints.join(","))
     }
 
-    /// The endpoints that a setting names so far: those for clients, and those of controllers.
+    /// Returns the endpoints currently configured in `setting`, split into client endpoints and controller
+    /// endpoints.
     fn endpoints(&self, setting: &str) -> (Vec<Endpoint>, Vec<Endpoint>) {
         let text = |name: &str| self.settings.get(name).map_or("", |(value, _)| value.as_str());
         let controllers = text("controller.listener.names");
@@ -122,7 +126,8 @@ impl Loader {
         list(text(setting)).map(Endpoint::new).partition(is_client)
     }
 
-    /// The listener that an address without a name is for: one that is written down, and a plain one if there is any.
+    /// Chooses the listener name for a `--listen` address that has none. Prefers a configured listener, and
+    /// among those a plaintext one.
     fn name_of(&self, address: &str, listeners: &[Endpoint], advertised: &[Endpoint]) -> String {
         let written = if listeners.is_empty() { advertised } else { listeners };
         let protocols = effective_text(&self.settings, "listener.security.protocol.map");
@@ -136,7 +141,7 @@ impl Loader {
         let plain: Vec<&Endpoint> = written.iter().filter(is_plain).collect();
         let same_port = listeners.iter().filter(is_plain).find(has_port);
         let usual = || plain.iter().copied().find(|endpoint| endpoint.name == USUAL);
-        // Where all listeners are protected, the flag must not open one that is not.
+        // If all listeners are secured, the flag must not open an unsecured one.
         let protected = || {
             written.iter().filter(|endpoint| SecurityProtocol::of_listener(protocols, &endpoint.name).is_ok())
         };
@@ -148,14 +153,15 @@ impl Loader {
         meant.map_or_else(|| USUAL.to_owned(), |endpoint| endpoint.name.clone())
     }
 
-    /// The listener that an advertised address was written down with, if it was.
+    /// Returns the listener called `name` if `listeners` and `advertised.listeners` come from the same source,
+    /// so that the advertised address belongs to it.
     fn written_for<'a>(&self, name: &str, listeners: &'a [Endpoint]) -> Option<&'a Endpoint> {
         let origin = |setting| self.settings.get(setting).map(|(_, origin)| origin);
         let is_beside = origin(LISTENERS)?.is_beside(origin(ADVERTISED)?);
         listeners.iter().find(|listener| listener.name == name).filter(|_| is_beside)
     }
 
-    /// Takes an address from those that clients are told.
+    /// Removes an endpoint from `advertised.listeners`, and records a warning with the reason.
     fn untell(&mut self, endpoint: &Endpoint, why: &str) {
         let Some((value, origin)) = self.settings.get_mut(ADVERTISED) else { return };
         let warning = format!("{origin}: clients are not told {}, because {why}", endpoint.text);
@@ -177,16 +183,16 @@ mod tests {
     use std::path::Path;
 
     fn file(text: &str) -> Loader {
-        Loader::new().properties(text, Path::new("f")).expect("the syntax is right")
+        Loader::new().properties(text, Path::new("f")).expect("the syntax is valid")
     }
 
     fn with(loader: Loader, variables: &[(&str, &str)]) -> Loader {
         loader.environment(variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())), &[])
     }
 
-    /// `NAME=BIND>ADVERTISED` of each listener, and the warnings.
+    /// Finishes the loader, and returns `NAME=BIND>ADVERTISED` for each listener, and the warnings.
     fn told(loader: Loader) -> (String, String) {
-        let NodeConfig { listeners, warnings, .. } = loader.finish().expect("it is valid");
+        let NodeConfig { listeners, warnings, .. } = loader.finish().expect("the configuration is valid");
         let listener = |l: &super::super::Listener| match &l.advertised {
             Some(at) => format!("{}={}>{at}", l.name, l.bind),
             None => format!("{}={}", l.name, l.bind),
@@ -215,7 +221,7 @@ mod tests {
         let out = ("KAFKA_ADVERTISED_LISTENERS", "OUT://b:2");
         assert_eq!(told(with(Loader::new(), &[out, map]).listen(":3")).0, "OUT=:3>b:2");
         let (listeners, warnings) = told(with(Loader::new(), &[out]).listen(":3"));
-        assert_eq!(listeners, "PLAINTEXT=:3", "nobody says how OUT is to speak");
+        assert_eq!(listeners, "PLAINTEXT=:3", "OUT has no security protocol");
         assert!(
             warnings.contains("$KAFKA_ADVERTISED_LISTENERS: clients are not told OUT://b:2"),
             "{warnings}"
@@ -232,7 +238,7 @@ mod tests {
         let same = told(file(both).listen(":9092"));
         assert_eq!(same, ("PLAINTEXT=:9092>b:9092".to_owned(), String::new()));
         let said = told(file(both).listen(":9192").advertise("c:1"));
-        assert_eq!(said, ("PLAINTEXT=:9192>c:1".to_owned(), String::new()), "there is nothing left to tell");
+        assert_eq!(said, ("PLAINTEXT=:9192>c:1".to_owned(), String::new()), "--advertise removes the warning");
     }
 
     #[test]
@@ -252,7 +258,7 @@ mod tests {
     fn an_address_is_for_the_listener_that_it_names() {
         assert_eq!(told(file(TWO).advertise("OUT://c:1")).0, "IN=:9092>a:9092 OUT=:9094>c:1");
         assert_eq!(told(Loader::new().advertise("http://c:1")).0, "PLAINTEXT=127.0.0.1:9092>c:1");
-        let error = file(TWO).advertise("c:1").finish().expect_err("whose is it?").to_string();
+        let error = file(TWO).advertise("c:1").finish().expect_err("the listener is ambiguous").to_string();
         assert!(error.contains("--advertise IN://c:1 says so"), "{error}");
     }
 

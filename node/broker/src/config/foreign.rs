@@ -1,10 +1,11 @@
-//! What a file is that has no setting of a broker: people give `serve` what another broker or tool reads, and a broker
-//! that started with its defaults would keep its data in the wrong place.
+//! Recognizes configuration files that are meant for another broker or tool. Users sometimes pass such a file
+//! to `serve`, and a broker that then started with its defaults would store its data in the wrong directory.
 
 use super::toml_file;
 use std::path::Path;
 
-/// What the text is, and what to do with it, where that is certain.
+/// Identifies the kind of file that `text` is, with advice for the user. Returns `None` if the kind is
+/// uncertain.
 pub(super) fn kind(text: &str, path: &Path) -> Option<&'static str> {
     let text = text.trim_start();
     let lines = || text.lines().filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#'));
@@ -47,7 +48,7 @@ pub(super) fn kind(text: &str, path: &Path) -> Option<&'static str> {
     }
 }
 
-/// Whether a name ends with a colon, and something that belongs to it is on the next line.
+/// Whether a line ends with a colon and the next line is indented further or is a list item, as in YAML.
 fn is_nested<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let mut above: Option<&str> = None;
@@ -71,7 +72,7 @@ mod tests {
 
     fn refused(text: &str, name: &str) -> String {
         let refused = Loader::new().properties(text, Path::new(name));
-        refused.err().unwrap_or_else(|| panic!("{text:?} was taken")).to_string()
+        refused.err().unwrap_or_else(|| panic!("{text:?} was accepted")).to_string()
     }
 
     #[test]
@@ -104,7 +105,7 @@ mod tests {
     #[test]
     fn a_file_without_anything_is_a_file_with_defaults() {
         for text in ["", "\n", "# node.id=1\n"] {
-            let config = Loader::new().properties(text, Path::new("f")).expect("it is legal").finish();
+            let config = Loader::new().properties(text, Path::new("f")).expect("an empty file is valid").finish();
             assert_eq!(
                 config.expect("defaults are valid").warnings,
                 ["f: there are no settings in this file"]

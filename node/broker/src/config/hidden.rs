@@ -1,15 +1,17 @@
-//! Settings that mean the same as another one, which goes first wherever it is written: a weaker one on the command line
-//! changes nothing beside a stronger one in the file. That is Kafka's order, and a surprise.
+//! Warns about settings that a synonym shadows. As in Kafka, the higher-precedence synonym wins regardless of
+//! its source, so `log.retention.ms` in the file overrides even `log.retention.hours` on the command line. That
+//! surprises users.
 
 use super::Origin;
 use super::environment::{self, Source};
 use highwater_core::config::broker_synonyms;
 use highwater_core::sorted::SortedMap;
 
-/// Two names of the data directory, the stronger one first.
+/// The two settings for the data directory, highest precedence first.
 const DATA_DIRS: [&str; 2] = ["log.dirs", "log.dir"];
 
-/// A warning for each setting that is hidden by one of a source that is no stronger than its own.
+/// Returns a warning for each setting that is shadowed by a synonym with a different value from a source of
+/// equal or lower precedence.
 pub(super) fn hidden(settings: &SortedMap<String, (String, Origin)>) -> Vec<String> {
     let hidden = settings.iter().filter_map(|(name, (value, origin))| {
         let by = stronger(name).into_iter().find_map(|other| Some((other, settings.get(other)?)));
@@ -19,7 +21,7 @@ pub(super) fn hidden(settings: &SortedMap<String, (String, Origin)>) -> Vec<Stri
     hidden.collect()
 }
 
-/// The settings that go before `name`, strongest first.
+/// Returns the synonyms that take precedence over `name`, highest precedence first.
 fn stronger(name: &str) -> Vec<&'static str> {
     let family: Vec<&str> = match DATA_DIRS.contains(&name) {
         true => DATA_DIRS.to_vec(),
@@ -28,7 +30,8 @@ fn stronger(name: &str) -> Vec<&'static str> {
     family.into_iter().take_while(|other| *other != name).collect()
 }
 
-/// A file is weaker than a variable, and a variable than the command line.
+/// Returns the precedence of a source, rising from files through `KAFKA_` and `HIGHWATER_` variables to the
+/// command line.
 fn rank(origin: &Origin) -> u8 {
     match origin {
         Origin::File(..) => 0,
@@ -44,8 +47,8 @@ mod tests {
     use std::path::Path;
 
     fn warnings(file: &str, set: &str) -> String {
-        let loader = Loader::new().properties(file, Path::new("f")).expect("the syntax is right");
-        loader.set_argument(set).finish().expect("it is valid").warnings.join("\n")
+        let loader = Loader::new().properties(file, Path::new("f")).expect("the syntax is valid");
+        loader.set_argument(set).finish().expect("the configuration is valid").warnings.join("\n")
     }
 
     #[test]
@@ -58,7 +61,7 @@ mod tests {
         assert_eq!(
             warnings("log.retention.hours=24", "log.retention.ms=5"),
             "",
-            "as whoever types it expects"
+            "the flag wins, as the user expects"
         );
         assert_eq!(warnings("log.flush.interval.ms=5", "log.flush.scheduler.interval.ms=7"), "");
     }

@@ -1,4 +1,4 @@
-//! The settings of the HTTP port for records.
+//! Parses the settings of the HTTP port for records.
 
 use super::effective;
 use highwater_core::config::{ConfigMap, list, parse_long};
@@ -6,31 +6,32 @@ use std::time::Duration;
 
 const ORIGINS: &str = "highwater.http.origins";
 
-/// See the [module](self). None of them changes while a node runs.
+/// The limits, timeouts and allowed origins of the HTTP port for records. They cannot change while the node
+/// runs.
 #[derive(Clone, Debug)]
 pub struct HttpSettings {
-    /// `highwater.http.origins`, as browsers write them
+    /// The allowed origins, from `highwater.http.origins`, in the form that browsers send.
     origins: Vec<String>,
-    /// `highwater.http.max.request.bytes`
+    /// The maximum size of a request, from `highwater.http.max.request.bytes`.
     pub request_bytes_max: usize,
-    /// `highwater.http.request.timeout.ms`
+    /// The timeout of a request, from `highwater.http.request.timeout.ms`.
     pub request_timeout: Duration,
-    /// `highwater.http.max.streams`
+    /// The maximum number of open event streams, from `highwater.http.max.streams`.
     pub streams_max: usize,
-    /// `highwater.http.max.streams.per.user`
+    /// The maximum number of open event streams per user, from `highwater.http.max.streams.per.user`.
     pub streams_per_user_max: usize,
-    /// `highwater.http.stream.heartbeat.ms`
+    /// The heartbeat interval of an event stream, from `highwater.http.stream.heartbeat.ms`.
     pub stream_heartbeat: Duration,
-    /// `highwater.http.max.consumers`
+    /// The maximum number of consumer instances, from `highwater.http.max.consumers`.
     pub instances_max: usize,
-    /// `highwater.http.max.consumers.per.user`
+    /// The maximum number of consumer instances per user, from `highwater.http.max.consumers.per.user`.
     pub instances_per_user_max: usize,
-    /// `highwater.http.consumer.idle.ms`
+    /// The idle time after which a consumer instance expires, from `highwater.http.consumer.idle.ms`.
     pub instance_idle_max: Duration,
 }
 
 impl HttpSettings {
-    /// Reads settings that have been validated.
+    /// Reads the HTTP settings from a configuration that has already been validated.
     pub fn of(fixed: &ConfigMap) -> Self {
         let number = |name| effective(fixed, name).and_then(parse_long).unwrap_or_default().unsigned_abs();
         let count = |name| usize::try_from(number(name)).unwrap_or(usize::MAX);
@@ -53,7 +54,8 @@ impl HttpSettings {
         self.origins.iter().any(|named| named == "*" || named.eq_ignore_ascii_case(origin))
     }
 
-    /// Whether any site can use the port. Every page can take the origin `null`, in a sandboxed frame.
+    /// Whether every website can use the port. Allowing `null` is enough, because any page can assume that
+    /// origin in a sandboxed frame.
     pub(super) fn allows_any_site(&self) -> bool {
         self.allows_origin("null")
     }
@@ -63,7 +65,7 @@ fn origins(fixed: &ConfigMap) -> impl Iterator<Item = &str> {
     list(effective(fixed, ORIGINS).unwrap_or_default()).filter(|entry| !entry.is_empty())
 }
 
-/// An error for each entry that no browser would ever send.
+/// Returns an error for each entry of `highwater.http.origins` that no browser would send as an origin.
 pub(super) fn wrong_origins(fixed: &ConfigMap) -> impl Iterator<Item = String> {
     origins(fixed).filter(|entry| canonical_origin(entry).is_none()).map(|entry| {
         format!(
@@ -73,7 +75,8 @@ pub(super) fn wrong_origins(fixed: &ConfigMap) -> impl Iterator<Item = String> {
     })
 }
 
-/// An origin as in the header `Origin` (RFC 6454): without the last slash and the default port that an address bar may show.
+/// Normalizes an entry to the form of the `Origin` header (RFC 6454): lower case, without a trailing slash or a
+/// default port. Returns `None` if the entry is not a valid origin.
 fn canonical_origin(entry: &str) -> Option<String> {
     let entry = entry.to_ascii_lowercase();
     if entry == "*" || entry == "null" {

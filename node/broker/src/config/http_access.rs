@@ -1,4 +1,5 @@
-//! Who gets in at an HTTP port: whoever shows there all that one of the client listeners requires.
+//! Decides how clients authenticate at an HTTP port: a client is accepted if it presents all the credentials
+//! that at least one client listener requires.
 
 use super::{ADMIN_LISTENER, HTTP_LISTENER};
 use highwater_core::config::ConfigMap;
@@ -7,27 +8,31 @@ use highwater_core::security::{ClientAuth, ListenerSettings};
 const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
 const MAPPING_RULES: [&str; 1] = ["ssl.principal.mapping.rules"];
 
-/// See the [module](self).
+/// The authentication rules of one HTTP port (web UI, schema registry or records), derived from those of the
+/// client listeners.
 #[derive(Clone, Debug, Default)]
 pub struct HttpAccess {
-    /// The listener name under which the port can have `ssl` settings of its own.
+    /// The listener name under which the port can have its own `ssl` settings.
     pub port: &'static str,
-    /// Whether a client without a password, a token or a certificate is refused. If not, it is `User:ANONYMOUS`.
+    /// Whether a client without a password, token or certificate is rejected. If not, the client acts as
+    /// `User:ANONYMOUS`.
     pub needs_login: bool,
-    /// The listeners whose users may authenticate.
+    /// The client listeners whose users may authenticate at this port.
     pub listeners: Vec<String>,
-    /// The listener with whose trust store the port requests certificates, unless it has its own `ssl.client.auth`.
+    /// The listener whose trust store the port uses to request client certificates. `None` if the port has its
+    /// own `ssl.client.auth`, or no listener requests certificates.
     pub trusts_as: Option<String>,
 }
 
-/// What a port accepts at one moment. `ssl` settings can change while a node runs.
+/// The authentication methods that an HTTP port currently accepts. They are recomputed because `ssl` settings
+/// can change while the node runs.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proofs<'a> {
-    /// The listeners whose passwords and tokens are enough.
+    /// The listeners whose passwords and tokens are sufficient on their own.
     pub(crate) credentials: Vec<&'a str>,
-    /// Those whose passwords and tokens count only together with a certificate.
+    /// The listeners whose passwords and tokens are accepted only together with a client certificate.
     pub(crate) certified_credentials: Vec<&'a str>,
-    /// Whether a certificate alone names a user.
+    /// Whether a client certificate alone authenticates a user.
     pub(crate) certificate: bool,
 }
 
@@ -39,7 +44,8 @@ impl HttpAccess {
         needs_login: bool,
     ) -> Self {
         let own = ListenerSettings::fixed(fixed, port);
-        // A port has one trust store, and that of applications matters more than that of brokers.
+        // A port has only one trust store, so prefer that of a listener for applications to that of the
+        // inter-broker listener.
         let is_for_brokers = |name: &str| {
             own.text("inter.broker.listener.name").is_some_and(|inner| inner.eq_ignore_ascii_case(name))
         };
@@ -52,7 +58,7 @@ impl HttpAccess {
         Self { port, needs_login, listeners, trusts_as }
     }
 
-    /// What messages call the port.
+    /// Returns the port's name for use in messages.
     pub(crate) fn title(&self) -> &'static str {
         match self.port {
             ADMIN_LISTENER => "the web UI",
@@ -61,7 +67,8 @@ impl HttpAccess {
         }
     }
 
-    /// Who gets in while the port accepts no proof at all.
+    /// Returns the access table's description, with advice, for a port that accepts no authentication method at
+    /// all.
     pub(crate) fn nobody(&self) -> String {
         format!(
             "nobody, until it requests the certificates that the listeners require: remove its own listener.name.{}.ssl.client.auth \
@@ -70,13 +77,16 @@ impl HttpAccess {
         )
     }
 
-    /// `own` are the settings of [`Self::port`].
+    /// Computes the authentication methods that the port currently accepts. `own` must be the listener settings
+    /// of [`Self::port`].
     pub(crate) fn proofs(&self, own: ListenerSettings<'_>) -> Proofs<'_> {
         let trusting = own.of(self.trusts_as.as_deref().unwrap_or(self.port));
-        // The admin port's own authorities are for those who read metrics, and their certificates name no user.
+        // The admin port's own certificate authorities are for metrics scrapers, whose certificates do not
+        // identify a user.
         let names_own_users = self.port != ADMIN_LISTENER;
         let requests_certificates = self.trusts_as.is_some() || own.client_auth() != ClientAuth::None;
-        // A certificate says nothing about a listener with other authorities, unless the operator has chosen those of the port.
+        // A certificate proves nothing for a listener that trusts other authorities, unless the operator
+        // configured the port's authorities explicitly.
         let agrees = |listener: ListenerSettings<'_>, names: &[&str]| {
             let is_chosen = names.iter().any(|name| own.has_own(name));
             let in_force = if is_chosen { own } else { trusting };
@@ -107,17 +117,17 @@ impl HttpAccess {
 }
 
 impl Proofs<'_> {
-    /// Whether no client can get in.
+    /// Whether no authentication method is accepted, so that no client can authenticate.
     pub(crate) fn are_none(&self) -> bool {
         self.credentials.is_empty() && !self.include_certificates()
     }
 
-    /// Whether any client has use for a certificate.
+    /// Whether any accepted method involves a client certificate.
     pub(crate) fn include_certificates(&self) -> bool {
         self.certificate || !self.certified_credentials.is_empty()
     }
 
-    /// What a client must show.
+    /// Describes the credentials that a client must present.
     pub(crate) fn in_words(&self) -> &'static str {
         match (self.credentials.is_empty(), self.certificate) {
             (false, false) => "a password or a token",
@@ -136,7 +146,8 @@ fn client_auth(listener: ListenerSettings<'_>) -> ClientAuth {
 mod tests {
     use super::*;
 
-    /// The listeners whose passwords count without a certificate and with one, and whether a certificate is enough.
+    /// Returns the listeners whose passwords are accepted without a certificate, the listeners whose passwords
+    /// need a certificate, and whether a certificate alone is sufficient.
     fn accepted(protocols: &str, settings: &str) -> (String, String, bool) {
         let mut fixed = ConfigMap::new();
         fixed.insert("listener.security.protocol.map".to_owned(), protocols.to_owned());

@@ -1,5 +1,5 @@
-//! What the scripts of Kafka's container images derive from their variables: listeners, and security settings. This module derives
-//! the same. A setting that somebody has written down stays as it is.
+//! Derives listeners and security settings from environment variables, as the startup scripts of Kafka's
+//! container images do. Explicitly configured settings are kept.
 
 use super::listeners::endpoints;
 use super::node_door::{broker_listeners, controller_listener};
@@ -13,7 +13,7 @@ use std::path::Path;
 
 const ADVERTISED_VARIABLE: &str = "KAFKA_ADVERTISED_LISTENERS";
 
-/// Where the images of Apache and Confluent have stores and files with passwords.
+/// The directory in which Apache's and Confluent's images expect key stores, trust stores and password files.
 const SECRETS: &str = "/etc/kafka/secrets";
 const STORE_FILES: [(&str, &str); 2] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
@@ -26,20 +26,21 @@ const PASSWORD_FILES: [(&str, &str); 3] = [
 ];
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// Where Bitnami's image has stores. The first is the one that people mount.
+/// The directories in which Bitnami's image looks for key stores and trust stores. Users mount the first one.
 const BITNAMI_CERTIFICATES: [&str; 2] = ["/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs"];
 const CLIENT_USERS: &str = "KAFKA_CLIENT_USERS";
 const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
 const CERTIFICATE_PASSWORD: &str = "KAFKA_CERTIFICATE_PASSWORD";
 const CLIENT_AUTH: &str = "KAFKA_TLS_CLIENT_AUTH";
 const TRUSTSTORE_FILE: &str = "KAFKA_TLS_TRUSTSTORE_FILE";
-/// The variables of an account, and the name that it has by default. Bitnami's default passwords are public, so there are none
-/// here.
+/// The user variable, password variable and default user name of Bitnami's inter-broker account. Bitnami's
+/// default passwords are public, so Highwater has no default password.
 const BROKER_ACCOUNT: [&str; 3] = ["KAFKA_INTER_BROKER_USER", "KAFKA_INTER_BROKER_PASSWORD", "user"];
 const CONTROLLER_ACCOUNT: [&str; 3] =
     ["KAFKA_CONTROLLER_USER", "KAFKA_CONTROLLER_PASSWORD", "controller_user"];
 
-/// Whether this module reads the variable.
+/// Whether `variable` is one of the container images' security variables, from which this module derives
+/// settings.
 pub(super) fn is_security_variable(variable: &str) -> bool {
     STORE_FILES.iter().chain(&PASSWORD_FILES).any(|(known, _)| *known == variable)
         || [CLIENT_USERS, CLIENT_PASSWORDS, CERTIFICATE_PASSWORD, "KAFKA_CLIENT_LISTENER_NAME"]
@@ -50,16 +51,17 @@ pub(super) fn is_security_variable(variable: &str) -> bool {
         || listener_with_client_auth(variable).is_some()
 }
 
-/// The listener in `KAFKA_TLS_<LISTENER>_CLIENT_AUTH`.
+/// Extracts the listener name from `KAFKA_TLS_<LISTENER>_CLIENT_AUTH`.
 fn listener_with_client_auth(variable: &str) -> Option<&str> {
     variable.strip_prefix("KAFKA_TLS_")?.strip_suffix("_CLIENT_AUTH")
 }
 
-/// A name and a password.
+/// A user name and its password.
 type Account = (String, String);
 
 impl Loader {
-    /// Makes settings of the variables. All other settings must be collected by now.
+    /// Derives settings from the container images' variables. All other settings must already have been
+    /// collected.
     pub(super) fn follow_images(&mut self) {
         self.derive_listeners();
         let variables = std::mem::take(&mut self.image_variables);
@@ -78,14 +80,15 @@ impl Loader {
         }
     }
 
-    /// Without `KAFKA_LISTENERS`, the images of Apache and Confluent listen at each advertised port, on all addresses.
+    /// Derives `listeners` from `KAFKA_ADVERTISED_LISTENERS` as Apache's and Confluent's images do: without
+    /// `KAFKA_LISTENERS`, they listen at each advertised port on all interfaces.
     fn derive_listeners(&mut self) {
         let origin = Origin::Environment(ADVERTISED_VARIABLE.to_owned());
         let Some((text, its_origin)) = self.settings.get("advertised.listeners") else { return };
         if *its_origin != origin {
             return;
         }
-        // What cannot be read is reported with the other mistakes in listeners.
+        // A parse error is reported later, with the other listener errors.
         let Ok(advertised) = endpoints("advertised.listeners", text, |_| Some(CLIENT_PORT)) else { return };
         if advertised.is_empty() {
             return;
@@ -94,7 +97,8 @@ impl Loader {
             Vec::from_iter(advertised.iter().map(|(name, at)| format!("{name}://0.0.0.0:{}", at.port)));
         match self.settings.get("listeners") {
             None => {}
-            // Our own image has such a file. It gives way only if it lacks an advertised listener.
+            // Highwater's own image sets `listeners` in a file. That value is overridden only if it lacks an
+            // advertised listener.
             Some((written, Origin::File(..))) => {
                 let name_of =
                     |endpoint: &str| endpoint.split("://").next().unwrap_or_default().to_ascii_uppercase();
@@ -134,7 +138,8 @@ impl Loader {
             let Some(path) = variables.get(variable).map(|name| secrets.join(name)) else { continue };
             match text::read_file(&path, FILE_BYTES_MAX, Legacy::Latin1) {
                 Ok(text) => self.set_unless_written(setting, text.trim().to_owned(), variable),
-                // The images pass over the variable where no listener has TLS. If one has, its store tells the rest.
+                // The images ignore the variable if no listener uses TLS. If one does, opening its store
+                // reports the error.
                 Err(why) => self.warnings.push(format!("${variable}: {}: {why}", path.display())),
             }
         }
@@ -165,7 +170,7 @@ impl Loader {
                 self.set_unless_written(setting, password.clone(), CERTIFICATE_PASSWORD);
             }
         }
-        // That image demands certificates of clients unless it is told otherwise.
+        // Bitnami's image requires client certificates unless it is configured otherwise.
         let by_default = store.is_some().then(|| "required".to_owned());
         if let Some(demand) = variables.get(CLIENT_AUTH).cloned().or(by_default) {
             self.set_unless_written("ssl.client.auth", demand, CLIENT_AUTH);
@@ -198,7 +203,8 @@ impl Loader {
         users.into_iter().zip(passwords).collect()
     }
 
-    /// Gives the accounts to PLAIN and to SCRAM alike, and to the nodes their own.
+    /// Derives the SASL settings from Bitnami's account variables: the client accounts for both PLAIN and
+    /// SCRAM, and the accounts of brokers and controllers.
     fn make_users(&mut self, variables: &ConfigMap) {
         let account = |[user, password, default]: [&str; 3]| {
             let name = variables.get(user).map_or(default, String::as_str);
@@ -207,7 +213,8 @@ impl Loader {
         let (of_brokers, of_controllers) = (account(BROKER_ACCOUNT), account(CONTROLLER_ACCOUNT));
         let mut users = self.client_accounts(variables);
         let variable = if users.is_empty() { BROKER_ACCOUNT[1] } else { CLIENT_PASSWORDS };
-        // Both are called `user` by default. Then the clients' password is the one that counts at their listeners.
+        // The client and inter-broker accounts are both called `user` by default. In that case the client's
+        // password applies at the client listeners.
         users.extend(of_brokers.clone().filter(|(name, _)| users.iter().all(|(other, _)| other != name)));
         if users.is_empty() && of_controllers.is_none() {
             return;
@@ -246,7 +253,7 @@ impl Loader {
     }
 }
 
-/// An entry with the node's own account, and with the users of PLAIN.
+/// Builds a JAAS entry with the node's own account and the users of the PLAIN mechanism.
 fn jaas_entry(own: Option<&Account>, users: &[Account]) -> String {
     let mut entry = "org.apache.kafka.common.security.plain.PlainLoginModule required".to_owned();
     if let Some((name, password)) = own {

@@ -1,22 +1,23 @@
-//! `listeners` and `advertised.listeners`: where to listen, and where clients are sent to.
+//! Parses `listeners` and `advertised.listeners`: the addresses to bind, and the addresses advertised to
+//! clients.
 
 use highwater_core::config::list;
 use highwater_core::security::SecurityProtocol;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_host::{CLIENT_PORT, HostPort};
 
-/// A place where clients connect.
+/// A client listener's name and addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in capitals.
+    /// The listener's name, in upper case.
     pub name: String,
-    /// Where to listen.
+    /// The address to bind.
     pub bind: HostPort,
-    /// Where clients are told to connect; if `None`, where the broker really listens.
+    /// The address advertised to clients. `None` advertises the address that is actually bound.
     pub advertised: Option<HostPort>,
 }
 
-/// What the settings about listeners say, as text.
+/// The unparsed values of the settings that define listeners.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings<'a> {
     pub(super) listeners: &'a str,
@@ -25,20 +26,21 @@ pub(super) struct Settings<'a> {
     pub(super) controllers: &'a str,
 }
 
-/// A setting, and what is wrong with it.
+/// The name of an invalid listener setting, and the error message.
 pub(super) type Wrong = (&'static str, String);
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 const PROTOCOLS: &str = "listener.security.protocol.map";
 
-/// The listeners for clients. Those of controllers are left out: nodes speak among themselves in another way.
+/// Parses the client listeners. Omits controller listeners, because nodes communicate through the peer
+/// listener.
 pub(super) fn parse(settings: Settings<'_>) -> Result<Vec<Listener>, Wrong> {
     let is_controller = |name: &str| list(settings.controllers).any(|other| other.eq_ignore_ascii_case(name));
-    // A controller's port is nobody's to guess.
+    // A controller listener has no default port.
     let port = |name: &str| (!is_controller(name)).then_some(CLIENT_PORT);
     let listeners = endpoints(LISTENERS, settings.listeners, port)?;
-    // Clients connect where the listener is, unless another port is written.
+    // An advertised address without a port gets port 0, which stands for the listener's own port.
     let advertised = endpoints(ADVERTISED, settings.advertised, |_| Some(0))?;
     let is_known = |name: &String| listeners.iter().any(|(known, _)| known == name);
     if let Some((name, _)) = advertised.iter().find(|(name, _)| !is_known(name)) {
@@ -63,7 +65,8 @@ pub(super) fn parse(settings: Settings<'_>) -> Result<Vec<Listener>, Wrong> {
     Ok(clients)
 }
 
-/// The addresses in a setting by the names of their listeners. `port` is the one of a listener that names none.
+/// Parses a list of `NAME://HOST:PORT` entries into listener names and addresses. `port` returns the default
+/// port for a listener's entry, or `None` if the entry must have a port.
 pub(super) fn endpoints(
     setting: &'static str,
     text: &str,
@@ -114,7 +117,7 @@ mod tests {
                 "PLAINTEXT://broker.example:443",
                 "PLAINTEXT=0.0.0.0:0>broker.example:443",
             ),
-            // Whoever connects learns the machine's name.
+            // With an empty host, clients receive the machine's host name.
             ("PLAINTEXT://:9092", "PLAINTEXT://:9092", "PLAINTEXT=:9092>:9092"),
             ("PLAINTEXT://0.0.0.0", "PLAINTEXT://b", "PLAINTEXT=0.0.0.0:9092>b:0"),
             // Kafka's own server.properties

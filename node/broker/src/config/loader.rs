@@ -1,4 +1,4 @@
-//! Collects settings from files, the environment and the command line. [`Loader::finish`] checks them.
+//! Collects settings from files, the environment and the command line. [`ConfigLoader::finish`] validates them.
 
 use super::environment::{self, Source};
 use super::security::JAAS_FILE;
@@ -9,39 +9,41 @@ use highwater_core::security::is_for_listeners;
 use highwater_core::sorted::SortedMap;
 use std::path::Path;
 
-/// Where Kafka's scripts and images take the name of the JAAS file from.
+/// The variable with Java options, from which Kafka's scripts and images take the path of the JAAS file.
 const JAVA_OPTIONS: &str = "KAFKA_OPTS";
-/// Larger files are somebody's mistake.
+/// The maximum size of a configuration file. A larger file was almost certainly passed by mistake.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// Shorter than a line of PEM, and longer than any word in the name of a setting.
+/// The length from which an unknown name without dots is assumed to be a stray line of a PEM key. It is shorter
+/// than a PEM line and longer than any word in a setting's name.
 const PEM_LINE_BYTES: usize = 32;
-/// So many unknown names show what a file is.
+/// The maximum number of unknown names listed in the error about a file without broker settings.
 const UNKNOWN_TOLD_MAX: usize = 5;
 
-/// Collects settings, the weakest source first.
+/// Builds a `NodeConfig` from several sources, which must be added in order of rising precedence.
 #[derive(Clone, Debug, Default)]
 pub struct Loader {
     pub(super) settings: SortedMap<String, (String, Origin)>,
     pub(super) warnings: Vec<String>,
     pub(super) errors: Vec<String>,
-    /// Values that are legal, and that nobody can have meant.
+    /// Warnings about values that are valid but probably unintended, such as a value that includes quotes.
     pub(super) doubts: Vec<String>,
-    /// By listener: why clients are not told the address that is written down for it.
+    /// For each listener name, a warning that explains why its configured advertised address was dropped.
     pub(super) untold: SortedMap<String, String>,
-    /// The options `-DNAME=VALUE` of `KAFKA_OPTS`.
+    /// The `-DNAME=VALUE` options in `KAFKA_OPTS`.
     pub(super) java_properties: ConfigMap,
-    /// Variables from which the scripts of images make security settings.
+    /// The variables from which the container images' scripts derive security settings.
     pub(super) image_variables: ConfigMap,
 }
 
 impl Loader {
-    /// No settings.
+    /// Creates a loader without any settings.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a file: TOML if its name ends so, else Kafka's `.properties`.
+    /// Adds the settings in a file: TOML if the extension is `.toml`, and otherwise Kafka's `.properties`
+    /// format.
     pub fn file(self, path: &Path) -> Result<Self, ConfigError> {
         let is_toml = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
         // TOML is Unicode by its specification; Java reads `.properties` as Latin-1.
@@ -69,7 +71,8 @@ impl Loader {
         let mut entries = parsed.map_err(|error| {
             ConfigError(vec![format!("{}:{}: {}", path.display(), error.line, error.message)])
         })?;
-        // Pages and word processors have blanks that Java takes for a part of the name.
+        // Text copied from web pages and word processors contains Unicode spaces, which Java treats as part of
+        // the name.
         entries.iter_mut().for_each(|(_, name, _)| *name = name.trim().to_owned());
         if !is_ours(&entries) {
             let unknown = entries.iter().filter_map(|(line, name, _)| Some((line, known(name).err()?)));
@@ -100,9 +103,9 @@ impl Loader {
         Ok(self)
     }
 
-    /// Adds those variables of the environment that name a setting: `HIGHWATER_LOG_RETENTION_MS`, and below them
-    /// `KAFKA_LOG_RETENTION_MS`, as images of Kafka have it. Others that begin so are a warning. `ignored` are variables
-    /// that something else reads.
+    /// Adds the environment variables that name a setting, such as `HIGHWATER_LOG_RETENTION_MS` and, with lower
+    /// precedence, the `KAFKA_LOG_RETENTION_MS` of Kafka's images. Other variables with these prefixes cause a
+    /// warning, except those in `ignored`, which other code reads.
     #[must_use]
     pub fn environment(
         mut self,
@@ -114,7 +117,7 @@ impl Loader {
                 self.java_options(&value);
             }
             if images::is_security_variable(&variable) {
-                // Compose files set variables to nothing where they mean to leave them out.
+                // Compose files use an empty value to mean that a variable is unset.
                 if !value.is_empty() {
                     self.image_variables.insert(variable, value);
                 }
@@ -131,7 +134,8 @@ impl Loader {
         self
     }
 
-    /// Kafka's scripts split these at blanks, whatever quotes they have.
+    /// Reads the system properties in `KAFKA_OPTS`. Like Kafka's scripts, splits at whitespace regardless of
+    /// quotes.
     fn java_options(&mut self, options: &str) {
         for option in options.split_whitespace() {
             if let Some((name, value)) = option.strip_prefix("-D").and_then(|option| option.split_once('=')) {
@@ -139,14 +143,14 @@ impl Loader {
             }
         }
         if let Some(path) = self.java_properties.get("java.security.auth.login.config") {
-            // Java takes a second `=` to mean "this file alone", and a URL as well as a path.
+            // Java accepts a second `=`, meaning "only this file", and a URL in place of a path.
             let path = path.trim_start_matches('=');
             let path = path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path);
             self.set(JAAS_FILE.to_owned(), path.to_owned(), Origin::Environment(JAVA_OPTIONS.to_owned()));
         }
     }
 
-    /// Adds `NAME=VALUE` from a `--set`.
+    /// Adds the `NAME=VALUE` argument of a `--set` flag.
     #[must_use]
     pub fn set_argument(mut self, argument: &str) -> Self {
         if let Some((name, value)) = argument.split_once('=') {
@@ -157,7 +161,7 @@ impl Loader {
         self
     }
 
-    /// Adds a setting that a flag of its own stands for, such as `node.id` for `--node-id`.
+    /// Adds a setting that has a dedicated flag, such as `node.id` for `--node-id`.
     #[must_use]
     pub fn flag(mut self, flag: &str, name: &str, value: &str) -> Self {
         self.set_known(name, value, Origin::CommandLine(flag.to_owned()));
@@ -174,7 +178,7 @@ impl Loader {
     fn set_if_known(&mut self, name: String, value: String, origin: Origin) {
         match known(&name) {
             Ok(()) => self.set(name, value, origin),
-            // What has slipped out of a private key must not reach the log.
+            // This may be a stray line of a private key, which must not reach the log.
             Err(_) if name.len() >= PEM_LINE_BYTES && !name.contains('.') => self.warnings.push(format!(
                 "{origin}: this line is no setting; does the one before lack a \\ at its end?"
             )),
@@ -183,7 +187,7 @@ impl Loader {
     }
 
     fn set(&mut self, name: String, value: String, origin: Origin) {
-        // A listener in capitals must not leave its setting without effect.
+        // Normalize the case, so that a setting with an upper-case listener name still takes effect.
         let name = if BROKER.definition(&name).is_some_and(|definition| is_for_listeners(definition.name)) {
             name.to_ascii_lowercase()
         } else {
@@ -200,7 +204,7 @@ impl Loader {
 }
 
 impl Origin {
-    /// Whether neither of the two is meant to win over the other.
+    /// Whether both origins belong to the same source, so that neither is meant to override the other.
     pub(super) fn is_beside(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File(path, _), Self::File(other, _)) => path == other,
@@ -213,12 +217,12 @@ impl Origin {
     }
 }
 
-/// Whether a broker has such a setting.
+/// Whether `name` is a broker setting.
 pub(super) fn is_known(name: &str) -> bool {
     BROKER.definition(name).is_some()
 }
 
-/// Whether there is such a setting, or what was meant.
+/// Checks that `name` is a broker setting. The error suggests the setting that the user probably meant.
 fn known(name: &str) -> Result<(), String> {
     let Err(unknown) = BROKER.lookup(name) else { return Ok(()) };
     match topic_synonyms(name).first() {

@@ -1,8 +1,10 @@
-//! The node's configuration: read from file, environment and command line, checked, and explained.
+//! Loads the node's configuration from a file, the environment and the command line, validates it, and explains
+//! it.
 //!
-//! Names, types and ranges are `highwater_core::config`'s. A later source wins over an earlier one: default, file,
-//! environment, command line. In a `.properties` file an unknown name is a warning, as in Kafka, because plug-ins'
-//! settings stand there, too; elsewhere it is an error. Nothing here follows a setting.
+//! `highwater_core::config` defines the names, types and ranges of settings. The sources, in rising precedence,
+//! are: default, file, environment, command line. An unknown name in a `.properties` file is a warning, as in
+//! Kafka, because such files also contain the settings of plug-ins; elsewhere it is an error. This module only
+//! produces the configuration; other modules act on it.
 
 mod doors;
 mod doubts;
@@ -43,18 +45,18 @@ use highwater_core::sorted::SortedMap;
 use std::fmt;
 use std::path::PathBuf;
 
-/// Where other nodes connect.
+/// The setting for the address at which this node accepts connections from other nodes.
 const PEER_LISTENER_SETTING: &str = "highwater.peer.listener";
 const SCHEMAS_LISTENER_SETTING: &str = "highwater.schemas.listener";
 
-/// Where a value was written down.
+/// The place where a setting's value was specified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// In a file, and on which line if the format says.
+    /// A configuration file, with the line number if the format provides one.
     File(PathBuf, Option<usize>),
-    /// In this variable of the environment.
+    /// The environment variable with this name.
     Environment(String),
-    /// On the command line, by this flag.
+    /// The command-line flag with this name.
     CommandLine(String),
 }
 
@@ -69,7 +71,8 @@ impl fmt::Display for Origin {
     }
 }
 
-/// What keeps a configuration from being used: each problem with where it was written.
+/// The errors that make a configuration unusable. Each message names the origin of the offending setting, if
+/// known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError(pub Vec<String>);
 
@@ -81,7 +84,7 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// Why the node's id, its directory or one of its addresses cannot be used.
+/// An invalid node id, data directory or address setting.
 #[derive(Debug, thiserror::Error)]
 enum SettingError {
     #[error("node.id is {node}, but broker.id is {broker}: both are the id of this node")]
@@ -96,55 +99,56 @@ enum SettingError {
     Address { setting: String, why: String },
 }
 
-/// Where metrics, health and the page are served.
+/// The address of the admin port, which serves metrics, health checks and the web UI.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminListener {
-    /// On loopback: at the usual port, or a free one where that is taken.
+    /// Listen on loopback, at the default port or, if that is in use, at a free port.
     Usual,
-    /// Where it was said, and nowhere else.
+    /// Listen at exactly this address, with no fallback.
     At(HostPort),
-    /// Nowhere.
+    /// The admin port is disabled.
     None,
 }
 
-/// A checked configuration.
+/// A node's validated configuration.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// `node.id` or `broker.id`
+    /// The node's id, from `node.id` or `broker.id`.
     pub node_id: BrokerId,
-    /// `process.roles`
+    /// Whether the node is a broker, a controller or both, from `process.roles`.
     pub roles: Roles,
-    /// `log.dirs` or `log.dir`
+    /// The data directory, from `log.dirs` or `log.dir`.
     pub data_dir: PathBuf,
-    /// `listeners` and `advertised.listeners`, without those of controllers; none if the node is no broker
+    /// The client listeners, from `listeners` and `advertised.listeners`. Excludes controller listeners, and is
+    /// empty if the node is not a broker.
     pub listeners: Vec<Listener>,
-    /// `highwater.admin.listener`
+    /// The address of the admin port, from `highwater.admin.listener`.
     pub admin: AdminListener,
-    /// `highwater.admin.password`
+    /// The web UI's password, from `highwater.admin.password`. `None` if unset or empty.
     pub admin_password: Option<String>,
-    /// `highwater.admin.write`
+    /// Whether the web UI may make changes, from `highwater.admin.write`.
     pub admin_may_write: bool,
-    /// `highwater.schemas.listener`
+    /// The schema registry's address, from `highwater.schemas.listener`. `None` if disabled.
     pub schemas: Option<HostPort>,
-    /// `highwater.http.listener`
+    /// The address of the HTTP port for records, from `highwater.http.listener`. `None` if disabled.
     pub http: Option<HostPort>,
-    /// `highwater.peer.listener`
+    /// The bind address for connections from other nodes, from `highwater.peer.listener`.
     pub peer: HostPort,
-    /// `highwater.peer.advertised.listener`
+    /// The address that other nodes use to reach this node, from `highwater.peer.advertised.listener`.
     pub peer_advertised: Option<HostPort>,
-    /// `controller.quorum.voters`
+    /// The statically configured controllers, from `controller.quorum.voters`.
     pub voters: Vec<InitialController>,
-    /// `controller.quorum.bootstrap.servers`, without this node itself
+    /// The controllers to contact first, from `controller.quorum.bootstrap.servers`, excluding this node.
     pub bootstrap_servers: Vec<HostPort>,
-    /// The effective settings before any dynamic one.
+    /// The effective broker settings before dynamic settings are applied.
     pub broker: BrokerConfig,
-    /// Everything that was set: the static layer of [`highwater_core::config::Layers`].
+    /// All explicitly configured settings, which form the static layer of [`highwater_core::config::Layers`].
     pub fixed: ConfigMap,
-    /// Where each of them was written.
+    /// The origin of each explicitly configured setting, by name.
     pub origins: SortedMap<String, Origin>,
-    /// Who gets in at which port.
+    /// The authentication requirements and permissions of each of the node's ports.
     pub doors: Doors,
-    /// For the log, once at start.
+    /// Warnings about the configuration, which the node logs once at startup.
     pub warnings: Vec<String>,
 }
 
@@ -157,7 +161,8 @@ impl NodeConfig {
 }
 
 impl Loader {
-    /// Checks everything.
+    /// Validates all loaded settings and builds the node's configuration. On failure, returns every error
+    /// found.
     pub fn finish(mut self) -> Result<NodeConfig, ConfigError> {
         self.follow_images();
         self.warnings.extend(std::mem::take(&mut self.untold).into_values());
@@ -174,7 +179,7 @@ impl Loader {
                 };
                 self.checked(listeners.map_err(told))
             }
-            // Clients have nothing to ask of a controller: brokers carry their requests to it.
+            // Clients never connect to a controller: brokers forward their requests to it.
             false => Some(Vec::new()),
         };
         if let Some(listeners) = &listeners {
@@ -208,7 +213,8 @@ impl Loader {
         self.checked(BrokerConfig::validate(&layers).map_err(|error| error.0));
         let broker = BrokerConfig::resolve(&layers);
         if !self.errors.is_empty() {
-            // Quotes and comments in values are what some errors come from.
+            // Quotes and comments inside values may have caused some of the errors, so report those warnings
+            // too.
             self.errors.extend(self.doubts);
             return Err(ConfigError(self.errors));
         }
@@ -244,7 +250,8 @@ impl Loader {
         Ok(config.with_doors())
     }
 
-    /// The address of a port that only brokers open. Controllers often share the brokers' file, so for them it is no error.
+    /// Returns the address of a port that only brokers open. On a controller-only node the setting causes a
+    /// warning and not an error, because controllers often share the brokers' file.
     fn port_of_brokers(
         &mut self,
         fixed: &ConfigMap,
@@ -260,14 +267,14 @@ impl Loader {
         Some(address)
     }
 
-    /// Each setting for itself, with where it was written.
+    /// Validates each setting individually. Returns the canonical values and their origins.
     fn check_each(&mut self) -> (ConfigMap, SortedMap<String, Origin>) {
         let settings = std::mem::take(&mut self.settings);
         let mut fixed = ConfigMap::new();
         let mut origins = SortedMap::new();
         let mut idle: Vec<(String, Origin)> = Vec::new();
         for (name, (value, origin)) in settings {
-            let definition = BROKER.definition(&name).expect("only known names are set");
+            let definition = BROKER.definition(&name).expect("only known settings are stored");
             let doubt = doubts::doubt(&value, definition, &origin);
             match (definition.validate(&value), doubt) {
                 (Err(error), None) => self.errors.push(format!("{origin}: {error}")),
@@ -281,7 +288,8 @@ impl Loader {
                 && !LISTENER_LIMITS.contains(&definition.name)
                 && !is_for_listeners(definition.name)
             {
-                // What holds for a listener is found under the setting's own name.
+                // This is a per-listener override, but the setting is only ever looked up under its unprefixed
+                // name.
                 self.warnings.push(format!(
                     "{origin}: {} has no effect for a single listener, so {name} has none",
                     definition.name
@@ -294,11 +302,12 @@ impl Loader {
         (fixed, origins)
     }
 
+    /// Returns the value of `result`, or records its error and returns `None`.
     fn checked<T>(&mut self, result: Result<T, impl fmt::Display>) -> Option<T> {
         match result.map_err(|error| error.to_string()) {
             Ok(value) => Some(value),
             Err(error) => {
-                // Two checks may stumble over one thing; the first said where it was written.
+                // Two checks may report the same problem; the first report includes the origin.
                 if !self.errors.iter().any(|told| told.ends_with(&error)) {
                     self.errors.push(error);
                 }
@@ -308,7 +317,8 @@ impl Loader {
     }
 }
 
-/// One line for all settings that Kafka's files have and that do nothing here.
+/// Returns one warning for all configured Kafka settings that Highwater accepts but ignores, or `None` if there
+/// are none.
 fn without_effect(idle: &[(String, Origin)]) -> Option<String> {
     match idle {
         [] => None,
@@ -324,15 +334,15 @@ fn without_effect(idle: &[(String, Origin)]) -> Option<String> {
     }
 }
 
-/// The text that holds before anything is checked: what was set, else the default.
+/// Returns a setting's unvalidated text: the configured value, else the default, else the empty string.
 fn effective_text<'a>(settings: &'a SortedMap<String, (String, Origin)>, name: &str) -> &'a str {
-    let default = || BROKER.definition(name).expect("a setting of the table").default.unwrap_or_default();
+    let default = || BROKER.definition(name).expect("the setting is defined").default.unwrap_or_default();
     settings.get(name).map_or_else(default, |(text, _)| text)
 }
 
-/// The value that holds: what was set, else the default.
+/// Returns a setting's effective value: the configured value, else the default.
 fn effective<'a>(fixed: &'a ConfigMap, name: &str) -> Option<&'a str> {
-    let default = || BROKER.definition(name).expect("a setting of the table").default;
+    let default = || BROKER.definition(name).expect("the setting is defined").default;
     fixed.get(name).map(String::as_str).or_else(default)
 }
 
@@ -377,18 +387,18 @@ fn admin_listener(fixed: &ConfigMap) -> Result<AdminListener, SettingError> {
     const SETTING: &str = "highwater.admin.listener";
     match fixed.get(SETTING).map(|text| text.trim()) {
         None => Ok(AdminListener::Usual),
-        // An empty value has always meant nowhere.
+        // An empty value has always disabled the port.
         Some(text) if text.is_empty() || text.eq_ignore_ascii_case("none") => Ok(AdminListener::None),
         Some(_) => Ok(host_port(fixed, SETTING)?.map_or(AdminListener::None, AdminListener::At)),
     }
 }
 
-/// Whether the settings open the schema registry's port.
+/// Whether the settings enable the schema registry's port.
 pub(crate) fn has_schemas_listener(fixed: &ConfigMap) -> bool {
     matches!(optional_listener(fixed, SCHEMAS_LISTENER_SETTING), Ok(Some(_)))
 }
 
-/// Where a port is opened, if anywhere.
+/// Parses the address of an optional port. Returns `None` if the setting is unset, empty or `none`.
 fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, SettingError> {
     if fixed.get(setting).is_some_and(|text| text.trim().eq_ignore_ascii_case("none")) {
         return Ok(None);
@@ -396,7 +406,8 @@ fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort
     host_port(fixed, setting)
 }
 
-/// Where other nodes connect, and where they are told to: as set, else as Kafka's settings say of controllers.
+/// Returns the bind address and the advertised address of the peer listener. Uses Highwater's peer settings if
+/// present, and otherwise Kafka's controller listener.
 fn peer(
     fixed: &ConfigMap,
     origins: &SortedMap<String, Origin>,
@@ -409,7 +420,8 @@ fn peer(
     );
     let set = fixed.contains_key(PEER_LISTENER_SETTING);
     let controllers = if set {
-        // Our image always sets it. Where the list of voters sends others to Kafka's listener, the node has to be there.
+        // Highwater's container image always sets the peer listener. If the voter list directs other nodes to
+        // Kafka's controller listener, the node must listen there instead.
         let is_where_others_look =
             |(bind, _): &(HostPort, _)| voter.is_some_and(|voter| voter.port == bind.port);
         quorum::controller_listener(fixed)
@@ -431,7 +443,7 @@ fn peer(
     Ok((bind, address("highwater.peer.advertised.listener")?.or(advertised).or(own)))
 }
 
-/// The effective text of a broker setting before any dynamic one.
+/// Resolves a broker setting's effective value, ignoring dynamic settings.
 fn value_of<'a>(
     fixed: &'a ConfigMap,
     empty: &'a ConfigMap,

@@ -1,7 +1,7 @@
-//! How nodes prove themselves to each other.
+//! Derives how nodes authenticate to each other.
 //!
-//! Kafka has two listeners for that, one of controllers and one between brokers. Here all nodes meet at one port, which is
-//! closed if the settings close either of the two.
+//! Kafka has two listeners for this: the controller listener and the inter-broker listener. Highwater's nodes
+//! all connect through one peer listener, which is secured if the settings secure either of Kafka's two.
 
 use super::{Roles, effective};
 use highwater_core::config::{ConfigMap, list};
@@ -13,22 +13,24 @@ use highwater_core::transport::PEER_LISTENER;
 pub(super) const TLS: &str = "highwater.peer.tls";
 pub(super) const LOGIN: &str = "highwater.peer.login";
 
-/// How strictly nodes demand TLS or a login. Nodes with neighbouring values reach each other.
+/// How strictly a node enforces a security feature (TLS or SASL authentication) on peer connections. Nodes at
+/// adjacent levels can connect to each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Demand {
-    /// The node neither accepts it nor uses it.
+    /// The node neither accepts nor uses the feature.
     #[default]
     None,
-    /// The node accepts callers with and without it, and calls without it.
+    /// The node accepts connections with and without the feature, and connects without it.
     Accepted,
-    /// It accepts both, and calls with it.
+    /// The node accepts connections with and without the feature, and connects with it.
     Preferred,
-    /// It accepts nobody without it.
+    /// The node rejects connections that do not use the feature.
     Required,
 }
 
 impl Demand {
-    /// Our own setting, or else what Kafka's settings ask for.
+    /// Reads the level from Highwater's `setting`. If that is unset, the level is `Required` if Kafka's
+    /// settings imply the feature, and otherwise `None`.
     fn of(fixed: &ConfigMap, setting: &str, is_wanted: bool) -> Self {
         match effective(fixed, setting) {
             None if !is_wanted => Self::None,
@@ -40,36 +42,39 @@ impl Demand {
     }
 }
 
-/// The user as which a node logs in to the others.
+/// The SASL account with which a node authenticates to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeAccount {
-    /// `username` in the JAAS entry.
+    /// The `username` option of the JAAS entry.
     pub user: String,
-    /// `password` in the JAAS entry.
+    /// The `password` option of the JAAS entry.
     pub password: Secret,
-    /// Nodes log in by SCRAM also where the settings say PLAIN, so that no password is sent.
+    /// The SCRAM hash function. Nodes use SCRAM even if the settings specify PLAIN, so that the password is
+    /// never sent.
     pub hash: Hash,
 }
 
-/// See the [module](self).
+/// The TLS and authentication requirements for connections between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeDoor {
-    /// `highwater.peer.tls`
+    /// The enforcement level of TLS between nodes, from `highwater.peer.tls` or Kafka's listener settings.
     pub tls: Demand,
-    /// The listener whose `ssl` settings apply.
+    /// The listener whose `ssl` settings apply to peer connections.
     pub tls_listener: String,
-    /// `highwater.peer.login`
+    /// The enforcement level of SASL authentication between nodes, from `highwater.peer.login` or Kafka's
+    /// listener settings.
     pub login: Demand,
-    /// The listener whose `sasl` settings apply.
+    /// The listener whose `sasl` settings apply to peer connections.
     pub login_listener: String,
-    /// `None` if the settings have none. Then no other node can log in.
+    /// This node's SASL account. `None` if the settings have none, in which case no other node can
+    /// authenticate.
     pub account: Option<NodeAccount>,
-    /// On a node that is only a broker: the protocol of the controllers' listener, if it asks for less than this door does.
-    /// A controller without keys or passwords is called in that way.
+    /// On a broker-only node, the controller listener's protocol if it is weaker than this node's own
+    /// requirements. The node uses it to connect to controllers that have no keys or passwords.
     pub of_controllers: Option<SecurityProtocol>,
 }
 
-/// A listener at which Kafka's nodes meet.
+/// One of Kafka's internal listeners: the controller listener or the inter-broker listener.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KafkaListener<'a> {
     pub(super) name: &'a str,
@@ -78,7 +83,7 @@ pub(super) struct KafkaListener<'a> {
 }
 
 impl KafkaListener<'_> {
-    /// The listener that has the settings where Kafka's two do not ask for any.
+    /// The peer listener, whose settings apply if neither of Kafka's internal listeners requires security.
     const OURS: Self = Self {
         name: PEER_LISTENER,
         protocol: SecurityProtocol { has_tls: false, has_sasl: false },
@@ -115,7 +120,8 @@ pub(super) fn controller_listener(fixed: &ConfigMap) -> Option<KafkaListener<'_>
     Some(KafkaListener { name, protocol, mechanism_setting: "sasl.mechanism.controller.protocol" })
 }
 
-/// Kafka takes only one of the two settings that name it. If both are set, each counts.
+/// Returns the inter-broker listeners. Kafka allows only one of `inter.broker.listener.name` and
+/// `security.inter.broker.protocol`; if both are set here, both apply.
 pub(super) fn broker_listeners(fixed: &ConfigMap) -> Vec<KafkaListener<'_>> {
     let by_name = effective(fixed, "inter.broker.listener.name")
         .map(|name| (name, ListenerSettings::fixed(fixed, name).protocol()));
@@ -130,7 +136,8 @@ impl NodeDoor {
         let controller = controller_listener(fixed);
         let controller_protocol = controller.map(|listener| listener.protocol).unwrap_or_default();
         let brokers = broker_listeners(fixed);
-        // Kafka's controllers ignore the listener between brokers. Ours follow it if they have what it takes.
+        // Kafka's controllers ignore the inter-broker listener. Highwater's controllers apply it if they have
+        // the necessary key or account.
         let tls_of_brokers = brokers
             .iter()
             .find(|listener| listener.protocol.has_tls && (roles.broker || listener.has_key(fixed)));
@@ -139,7 +146,7 @@ impl NodeDoor {
         });
 
         let tls_listener = if controller_protocol.has_tls { controller } else { tls_of_brokers.copied() };
-        // All nodes have the controllers' listener, so where that is closed it decides how.
+        // All nodes know the controller listener, so if it is secured, it determines the authentication method.
         let login_listener = match controller_protocol {
             SecurityProtocol { has_sasl: true, .. } => controller,
             SecurityProtocol { has_tls: true, .. } => None,
@@ -147,7 +154,7 @@ impl NodeDoor {
         };
         let tls = Demand::of(fixed, TLS, tls_listener.is_some());
         let account = login_listener.unwrap_or(KafkaListener::OURS).account(fixed);
-        // Nodes that log in by Kerberos or OAuth in Kafka have no password. Their certificates close the door, too.
+        // Nodes that use Kerberos or OAuth in Kafka have no password. Their certificates also secure the port.
         let certificates_suffice = account.is_none() && tls == Demand::Required;
         let login = Demand::of(fixed, LOGIN, login_listener.is_some() && !certificates_suffice);
 
@@ -169,12 +176,12 @@ impl NodeDoor {
         }
     }
 
-    /// Whether a caller must prove that it is a node.
+    /// Whether a connecting peer must prove that it is a node, by TLS certificate or SASL.
     pub fn is_closed(&self) -> bool {
         self.tls == Demand::Required || self.login == Demand::Required
     }
 
-    /// Whether the settings have begun to close it.
+    /// Whether TLS or SASL is enabled for peer connections at any level, even if it is not yet required.
     pub(super) fn has_any_demand(&self) -> bool {
         self.tls != Demand::None || self.login != Demand::None
     }

@@ -1,7 +1,8 @@
-//! `controller.quorum.voters` and `controller.quorum.bootstrap.servers`: where a node finds the quorum.
+//! Parses `controller.quorum.voters` and `controller.quorum.bootstrap.servers`, which tell a node where to find
+//! the metadata quorum.
 //!
-//! Kafka's controllers are reached at a listener of `controller.listener.names`; nodes here speak among themselves at
-//! `highwater.peer.listener`, which is the first of those listeners where it is not set itself.
+//! Kafka's controllers are reached at a listener in `controller.listener.names`. Highwater's nodes communicate
+//! through `highwater.peer.listener`, which defaults to the first of those listeners.
 
 use super::{Roles, effective, listeners};
 use crate::controller::InitialController;
@@ -12,7 +13,7 @@ use highwater_host::HostPort;
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
-/// The voters that the configuration names; none if it names none.
+/// Parses `controller.quorum.voters`. The result is empty if the setting is unset.
 pub(super) fn voters(fixed: &ConfigMap) -> Result<Vec<InitialController>, String> {
     let mut voters: Vec<InitialController> = Vec::new();
     for word in list(effective(fixed, VOTERS).unwrap_or_default()) {
@@ -28,8 +29,8 @@ pub(super) fn voters(fixed: &ConfigMap) -> Result<Vec<InitialController>, String
     Ok(voters)
 }
 
-/// Whether a node of this id may have these voters beside its roles, as Kafka judges; roles and id as they were written
-/// down.
+/// Checks, as Kafka does, that the node is among the configured voters if and only if it has the controller
+/// role. Called only if the id and the roles are both set explicitly.
 pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialController]) -> Result<(), String> {
     let votes = voters.iter().any(|voter| voter.id == id);
     let named = InitialController::join(voters);
@@ -44,13 +45,14 @@ pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialControlle
     }
 }
 
-/// The listener of controllers, and where it is advertised: that of other nodes, if nothing else is said of it.
+/// Returns the bind address and advertised address of the first controller listener, which serves as the peer
+/// listener unless that is configured explicitly.
 pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort, Option<HostPort>)>, String> {
     let text = |name| effective(fixed, name).unwrap_or_default();
     let names: Vec<String> = list(text("controller.listener.names")).map(str::to_ascii_uppercase).collect();
     let Some(first) = names.first() else { return Ok(None) };
     let at = |setting: &'static str| -> Result<Option<HostPort>, String> {
-        // What the others are told may leave out the port; where this node listens may not.
+        // The advertised address may omit the port, but the bind address may not.
         let port = |name: &str| (setting == "advertised.listeners" || name != first).then_some(0);
         let endpoints = listeners::endpoints(setting, text(setting), port);
         let endpoints = endpoints.map_err(|(_, why)| why)?;
@@ -60,7 +62,7 @@ pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort,
     Ok(at("listeners")?.map(|bind| (bind, advertised)))
 }
 
-/// Where the quorum may be asked for, without this node's own addresses.
+/// Parses `controller.quorum.bootstrap.servers`, omitting duplicates and this node's `own` addresses.
 pub(super) fn bootstrap_servers(fixed: &ConfigMap, own: &[&HostPort]) -> Result<Vec<HostPort>, String> {
     let mut servers: Vec<HostPort> = Vec::new();
     for word in list(effective(fixed, BOOTSTRAP).unwrap_or_default()) {
@@ -75,7 +77,7 @@ pub(super) fn bootstrap_servers(fixed: &ConfigMap, own: &[&HostPort]) -> Result<
     Ok(servers)
 }
 
-/// Whether whoever connects to `at` reaches this node's listener `own`.
+/// Whether a connection to `server` would reach this node's listener `own`.
 fn is_same(own: &HostPort, at: &HostPort) -> bool {
     let is_loopback = |host: &str| matches!(host, "localhost" | "127.0.0.1" | "::1");
     let (mine, theirs) = (own.host.to_ascii_lowercase(), at.host.to_ascii_lowercase());

@@ -1,14 +1,14 @@
-//! `process.roles`: what a node is to its cluster.
+//! Parses `process.roles`, the roles that a node has in its cluster.
 
 use highwater_core::config::list;
 use std::fmt;
 
-/// What a node is to its cluster. At least one of the two.
+/// The roles that a node has in its cluster. At least one of the two is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// It serves clients and holds partitions.
+    /// Whether the node serves clients and hosts partitions.
     pub broker: bool,
-    /// It may vote in the quorum of the metadata log, and lead it.
+    /// Whether the node may vote in the metadata quorum and lead it.
     pub controller: bool,
 }
 
@@ -19,7 +19,7 @@ impl Default for Roles {
 }
 
 impl Roles {
-    /// Reads the setting, whose words were checked; empty is both.
+    /// Parses an already validated value of `process.roles`. An empty value means both roles.
     pub(super) fn parse(text: &str) -> Self {
         let has = |role: &str| list(text).any(|word| word == role);
         match list(text).next() {

@@ -1,4 +1,4 @@
-//! Checks that a node's security settings can work, and reads its JAAS file.
+//! Validates a node's security settings and reads its JAAS file.
 
 use super::node_door::{self, Demand, LOGIN};
 use super::text::{self, Legacy};
@@ -11,8 +11,8 @@ use highwater_core::transport::PEER_LISTENER;
 pub(super) const JAAS_FILE: &str = "highwater.sasl.jaas.file";
 const JAAS_BYTES_MAX: usize = 1 << 20;
 
-/// Gives each listener with SASL its part of the JAAS file, and checks those of clients. `java_properties` fill the file's
-/// placeholders.
+/// Copies each SASL listener's section of the JAAS file into its settings, and validates the SASL settings of
+/// the client listeners. `java_properties` fills the file's placeholders.
 pub(super) fn prepare_sasl(
     fixed: &mut ConfigMap,
     listeners: &[Listener],
@@ -54,7 +54,8 @@ fn jaas_section(path: &str, listener: &str, java_properties: &ConfigMap) -> Resu
     jaas::expand(entries, java_properties).map(Some)
 }
 
-/// Refuses first users that cannot be read, and a secret that is a placeholder and would open a door of this node.
+/// Rejects initial users that cannot be parsed, and an admin password or token secret that is an unfilled
+/// placeholder, since anyone could guess it.
 pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
     for name in ["highwater.admin.password", "delegation.token.secret.key"] {
         debug_assert!(BROKER.definition(name).is_some_and(|definition| definition.is_sensitive()));
@@ -68,7 +69,8 @@ pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
     Ok(())
 }
 
-/// The HTTP ports that take the credentials of listeners with TLS, and have none themselves.
+/// Returns a warning for each HTTP port without TLS that accepts credentials that a listener otherwise protects
+/// with TLS.
 fn credentials_in_clear(config: &NodeConfig) -> Vec<String> {
     let encrypts_credentials = config.listeners.iter().any(|listener| {
         let protocol = ListenerSettings::fixed(&config.fixed, &listener.name).protocol();
@@ -85,7 +87,8 @@ fn credentials_in_clear(config: &NodeConfig) -> Vec<String> {
     warnings
 }
 
-/// What protects less than its author may think, or keeps other nodes out.
+/// Returns warnings about security settings that protect less than they appear to, or that lock other nodes
+/// out.
 pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
     let mut warnings = Vec::from_iter(config.doors.warning());
     let nodes = &config.doors.nodes;

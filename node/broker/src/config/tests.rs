@@ -1,4 +1,4 @@
-//! Configurations as people write them, and what comes of them.
+//! Tests that load realistic configurations and check the resulting values, warnings and errors.
 
 use super::*;
 use highwater_core::config::TOPIC;
@@ -7,11 +7,11 @@ use std::path::Path;
 const FILE: &str = "/etc/server.properties";
 
 fn properties(text: &str) -> Loader {
-    Loader::new().properties(text, Path::new(FILE)).expect("the syntax is right")
+    Loader::new().properties(text, Path::new(FILE)).expect("the syntax is valid")
 }
 
 fn error(loader: Loader) -> String {
-    loader.finish().expect_err("it is wrong").to_string()
+    loader.finish().expect_err("the configuration is invalid").to_string()
 }
 
 #[test]
@@ -22,7 +22,7 @@ fn no_configuration_is_a_configuration() {
     assert_eq!(config.listeners.len(), 1);
     assert_eq!(config.listeners[0].bind.to_string(), "127.0.0.1:9092");
     assert_eq!((config.admin, config.warnings), (AdminListener::Usual, Vec::new()));
-    assert_eq!(config.peer.to_string(), "127.0.0.1:0", "other machines are let in by who asks for it");
+    assert_eq!(config.peer.to_string(), "127.0.0.1:0", "the peer listener is on loopback by default");
     assert_eq!(config.peer_advertised, None);
 }
 
@@ -53,15 +53,15 @@ fn kafkas_own_server_properties_are_taken() {
          log.segment.bytes=1073741824\nlog.retention.check.interval.ms=300000\n",
     )
     .finish()
-    .expect("Kafka takes it, too");
+    .expect("Kafka accepts this file");
     assert_eq!(config.node_id, BrokerId(3));
-    assert_eq!(config.listeners.len(), 1, "the controller's is not for clients");
-    assert_eq!(config.peer.to_string(), ":9093", "but for other nodes");
+    assert_eq!(config.listeners.len(), 1, "the controller listener is not a client listener");
+    assert_eq!(config.peer.to_string(), ":9093", "the controller listener is the peer listener");
     assert_eq!(config.peer_advertised.map(|at| at.to_string()).as_deref(), Some("localhost:9093"));
-    assert_eq!(config.bootstrap_servers, [], "there is nobody but itself to ask");
+    assert_eq!(config.bootstrap_servers, [], "the node's own address is omitted");
     assert!(!config.warnings.iter().any(|line| line.contains("controller.quorum")), "{:?}", config.warnings);
     assert_eq!(config.data_dir, PathBuf::from("/tmp/kraft-combined-logs"));
-    let [idle] = config.warnings.as_slice() else { panic!("one word for all: {:?}", config.warnings) };
+    let [idle] = config.warnings.as_slice() else { panic!("expected a single warning: {:?}", config.warnings) };
     assert!(idle.contains("settings are accepted, but have no effect yet: "), "{idle}");
     assert!(idle.contains("num.network.threads, num.recovery.threads.per.data.dir"), "{idle}");
     assert_eq!(config.fixed.get("broker.id").map(String::as_str), Some("3"));
@@ -77,7 +77,7 @@ fn roles_are_what_a_node_plays() {
     let apart =
         "process.roles=controller\nlisteners=CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER";
     let controller = Roles { broker: false, controller: true };
-    assert_eq!(roles(apart), Ok((controller, 0)), "it has no listener for clients, and needs none");
+    assert_eq!(roles(apart), Ok((controller, 0)), "a controller needs no client listener");
     assert!(roles("process.roles=leader").is_err());
 }
 
@@ -224,7 +224,7 @@ fn a_setting_that_hides_another_of_the_same_source_is_told() {
 
 #[test]
 fn a_comment_behind_a_value_is_told() {
-    let config = properties("log.dirs=/data # the big disk").finish().expect("Java takes it");
+    let config = properties("log.dirs=/data # the big disk").finish().expect("Java accepts this file");
     assert_eq!(config.data_dir, PathBuf::from("/data # the big disk"));
     assert!(config.warnings[0].contains("a comment needs a line of its own"), "{:?}", config.warnings);
     assert!(error(properties("num.partitions=3 # three")).contains("a comment needs a line of its own"));
@@ -261,7 +261,7 @@ fn a_file_says_its_format_by_its_name() {
         let config = Loader::new().file(path).expect("readable").finish().expect("valid");
         assert_eq!(config.broker.num_partitions, partitions);
     }
-    let missing = Loader::new().file(&dir.path().join("none")).expect_err("there is none");
+    let missing = Loader::new().file(&dir.path().join("none")).expect_err("the file does not exist");
     assert!(missing.to_string().contains("none: "), "{missing}");
     std::fs::write(&kafka, b"# caf\xe9\nnum.partitions=8\n").expect("written");
     let config = Loader::new().file(&kafka).expect("Java reads Latin-1").finish().expect("valid");
@@ -281,7 +281,7 @@ fn every_topic_setting_is_in_the_table() {
     assert_eq!(class("compression.lz4.level"), Some("accepted"));
 }
 
-/// A node of a cluster as Kafka's users write it down, with `settings` beside that.
+/// Loads a Kafka-style configuration with a client listener and a controller listener, plus `settings`.
 fn quorum(settings: &str) -> Result<NodeConfig, ConfigError> {
     properties(&format!(
         "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\n{settings}"
@@ -293,18 +293,18 @@ fn quorum(settings: &str) -> Result<NodeConfig, ConfigError> {
 fn voters_are_named_as_kafka_names_them() {
     let voters = "controller.quorum.voters=1@a:9093, 2@b:9093,3@[::1]:9093\n";
     let config =
-        quorum(&format!("node.id=2\nprocess.roles=broker,controller\n{voters}")).expect("Kafka takes it");
+        quorum(&format!("node.id=2\nprocess.roles=broker,controller\n{voters}")).expect("Kafka accepts this configuration");
     let named: Vec<_> = config.voters.iter().map(ToString::to_string).collect();
     assert_eq!(named, ["1@a:9093", "2@b:9093", "3@[::1]:9093"]);
     assert_eq!(config.peer.to_string(), ":9093");
     let advertised = config.peer_advertised.map(|at| at.to_string());
-    assert_eq!(advertised.as_deref(), Some("b:9093"), "as the others look for it");
+    assert_eq!(advertised.as_deref(), Some("b:9093"), "the address from the voter list is advertised");
     assert!(!config.warnings.iter().any(|line| line.contains("quorum.voters")), "{:?}", config.warnings);
 
-    let broker = quorum(&format!("node.id=4\nprocess.roles=broker\n{voters}")).expect("it has no vote");
+    let broker = quorum(&format!("node.id=4\nprocess.roles=broker\n{voters}")).expect("a broker need not be a voter");
     assert_eq!(broker.voters.len(), 3);
     let own = "highwater.peer.listener=10.0.0.4:9192\n";
-    let set = quorum(&format!("node.id=2\n{own}{voters}")).expect("it says more than Kafka can");
+    let set = quorum(&format!("node.id=2\n{own}{voters}")).expect("the peer listener may differ from the voter address");
     assert_eq!((set.peer.to_string().as_str(), set.peer_advertised), ("10.0.0.4:9192", None));
     for (settings, why) in [
         ("node.id=4\nprocess.roles=controller\n", "lets node 4 vote, but it is not one of the voters"),

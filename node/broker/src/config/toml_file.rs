@@ -1,18 +1,20 @@
-//! TOML: the same names as in `.properties`, either dotted or as tables.
+//! Parses TOML configuration files. Settings have the same names as in `.properties` files, written either with
+//! dots or as tables.
 
 use toml::Value;
 use toml_parser::parser::{Event, EventKind, RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
-/// How deep lists and inline tables may lie in each other; no setting needs any of that.
+/// The maximum nesting depth of TOML arrays and inline tables. No setting needs deep nesting.
 const DEPTH_MAX: u32 = 16;
 
-/// Reads all entries: names with dots, values as Kafka writes them.
+/// Parses all entries into dotted names and values in Kafka's text format.
 pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let table = text.parse::<toml::Table>().or_else(|error| {
         let Some(text) = with_whole_names(text) else { return Err(error) };
         text.parse().map_err(|other: toml::de::Error| {
-            // The first error shows the line as it was written, and may be about nothing but names.
+            // For the same problem prefer the first error, which quotes the line as the user wrote it.
+            // Otherwise the first error may only be about conflicting names.
             if other.message() == error.message() { error } else { other }
         })
     });
@@ -22,7 +24,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     Ok(entries)
 }
 
-/// What is wrong with a line, and looks right.
+/// Returns a hint if the line of a parse error contains an invisible non-ASCII space, and otherwise an empty
+/// string.
 fn unseen(text: &str, error: &toml::de::Error) -> &'static str {
     let at = error.span().map_or(0, |span| span.start);
     let line = text.get(..at).map_or(0, |before| before.matches('\n').count());
@@ -35,9 +38,10 @@ fn unseen(text: &str, error: &toml::de::Error) -> &'static str {
     }
 }
 
-/// The same text with each name whole and in quotes: `"log.dirs" = ..` for `dirs = ..` under `[log]`. In TOML a name that
-/// begins another one, as `max.connections` and `max.connections.per.ip`, would have to be a value and a table at once;
-/// among settings that is nothing special. `None` if the text is no TOML, or has lists of tables.
+/// Rewrites `text` so that each name is fully qualified and quoted: `dirs = ..` under `[log]` becomes
+/// `"log.dirs" = ..`. This permits a name that is a prefix of another, such as `max.connections` and
+/// `max.connections.per.ip`, which TOML would otherwise require to be both a value and a table. Returns `None`
+/// if the text is not TOML or contains arrays of tables.
 fn with_whole_names(text: &str) -> Option<String> {
     let source = Source::new(text);
     let (mut events, mut errors) = (Vec::<Event>::new(), Vec::<ParseError>::new());
@@ -48,7 +52,7 @@ fn with_whole_names(text: &str) -> Option<String> {
     let mut whole = String::with_capacity(text.len() * 2);
     let mut section: Vec<String> = Vec::new();
     let mut words: Vec<String> = Vec::new();
-    // What was written up to here has been taken over, and how deep in a value we are.
+    // The position up to which the input has been copied, and the nesting depth within a value.
     let (mut taken, mut depth) = (0, 0);
     for event in &events {
         let span = event.span();
@@ -92,7 +96,7 @@ fn flatten(name: &str, value: &Value, entries: &mut Vec<(String, String)>) -> Re
         return Ok(());
     };
     for (key, value) in table {
-        // Of blanks that are no ASCII, TOML makes a part of the name.
+        // TOML treats non-ASCII spaces as part of the name.
         let key = key.trim();
         let name = if name.is_empty() { key.to_owned() } else { format!("{name}.{key}") };
         flatten(&name, value, entries)?;
@@ -137,7 +141,7 @@ mod tests {
         assert!(parse("a = 1979-05-27").is_err());
         assert!(parse("a = [{b = 1}]").is_err());
     }
-    /// TOML wants a name to be a value or a table. People who write down settings do not know of that.
+    /// TOML requires a name to be either a value or a table, which users who write settings do not expect.
     #[test]
     fn a_name_may_begin_another_one() {
         for form in [
@@ -164,11 +168,11 @@ mod tests {
     fn an_error_is_about_what_is_wrong() {
         let error = parse("log = 1\nlog.dirs = '/a'\nnode.id = ").expect_err("a value is missing");
         assert!(error.contains("line 3"), "{error}");
-        let error = parse("log = 1\nlog.dirs = '/a'\nlog.dirs = '/b'").expect_err("which one?");
+        let error = parse("log = 1\nlog.dirs = '/a'\nlog.dirs = '/b'").expect_err("the key is duplicated");
         assert!(error.contains("line 3") && error.contains("duplicate key"), "{error}");
         let error = parse("log.dirs = /a").expect_err("no quotes");
         assert!(error.contains("log.dirs = /a"), "{error}");
-        let error = parse("node.id =\u{a0}3").expect_err("it is no blank");
+        let error = parse("node.id =\u{a0}3").expect_err("a no-break space is not TOML whitespace");
         assert!(error.contains("no-break space"), "{error}");
         assert!(parse(&format!("a = 1\na.b = {}", "[".repeat(100_000))).is_err());
     }

@@ -1,10 +1,12 @@
-//! Who votes in a cluster whose log does not tell yet.
+//! Determines the quorum's voters while the metadata log does not record them yet.
 //!
-//! - No controllers named, now or when the directory was made, and a directory that founds its cluster: this node alone.
-//! - Controllers named: those. A set that names ids without directories elects its first leader with the votes of all
-//!   of them, and so learns their directories: a node whose disk was lost and that is started with the same arguments
-//!   finds others with a log, and joins as an observer (CQ-09).
-//! - A directory that was to join a cluster and names nobody: no one. It waits for its log, and says so.
+//! - If no controllers are configured, now or when the directory was formatted, and the directory bootstraps
+//!   its own cluster, this node is the only voter.
+//! - If controllers are configured, they are the voters. A set without directory ids needs the votes of all
+//!   members to elect its first leader, and learns their directory ids that way. A node that lost its disk and
+//!   restarts with the same arguments therefore finds peers that have a log, and joins as an observer (CQ-09).
+//! - If the directory was formatted to join a cluster and no controllers are configured, there are no voters.
+//!   The node waits for the metadata log, and logs that it is waiting.
 
 use super::ControllerSetup;
 use highwater_core::ids::{BrokerId, DirectoryId};
@@ -17,28 +19,28 @@ use std::str::FromStr;
 /// One entry of `--initial-controllers`: `id@host:port[:directory-id]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialController {
-    /// The node.
+    /// The controller's node id.
     pub id: BrokerId,
-    /// Where it listens for other nodes.
+    /// The host of the controller's peer listener.
     pub host: String,
-    /// See `host`.
+    /// The port of the controller's peer listener.
     pub port: u16,
-    /// Its disk, if it was formatted with a known one.
+    /// The id of the controller's data directory, if it was formatted with a known id.
     pub directory_id: Option<DirectoryId>,
 }
 
 impl InitialController {
-    /// Where it listens.
+    /// Returns the address of the controller's peer listener.
     pub fn address(&self) -> PeerAddress {
         PeerAddress { host: self.host.clone(), port: self.port }
     }
 
-    /// Reads a list of them, as [`InitialController::join`] wrote it.
+    /// Parses a comma-separated list of controllers, as produced by [`InitialController::join`].
     pub fn split(text: &str) -> Result<Vec<Self>, InitialControllerError> {
         text.split(',').filter(|one| !one.is_empty()).map(str::parse).collect()
     }
 
-    /// A list of them, as operators write it.
+    /// Formats controllers as a comma-separated list, in the syntax of `--initial-controllers`.
     pub fn join(controllers: &[Self]) -> String {
         controllers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
@@ -58,7 +60,7 @@ impl fmt::Display for InitialController {
     }
 }
 
-/// Why a text is no [`InitialController`].
+/// The error for text that cannot be parsed as an [`InitialController`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is no controller: id@host:port or id@host:port:directory-id is expected")]
 pub struct InitialControllerError(String);
@@ -90,17 +92,18 @@ fn parse(text: &str) -> Option<InitialController> {
     (!host.is_empty()).then(|| InitialController { id, host: host.to_owned(), port, directory_id })
 }
 
-/// A peer's address in the transport's terms.
+/// Converts an endpoint from the metadata into the transport's address type.
 pub(super) fn address(endpoint: &Endpoint) -> PeerAddress {
     PeerAddress { host: endpoint.host.clone(), port: endpoint.port }
 }
 
-/// Whether the settings name another node that may have the metadata.
+/// Whether the settings name another node that may have a copy of the metadata.
 pub(super) fn names_others(setup: &ControllerSetup<'_>) -> bool {
     setup.has_bootstrap_servers || setup.initial_controllers.iter().any(|other| other.id != setup.node_id)
 }
 
-/// The voters as configured. A replica that replaces a damaged one is none of them, whatever the settings say.
+/// Returns the configured voters. Excludes this node if it replaces a damaged replica, regardless of the
+/// settings.
 pub(super) fn voters(setup: &ControllerSetup<'_>, me: ReplicaKey, is_replacement: bool) -> VoterSet {
     let named = named_voters(setup, me);
     let others = named.iter().filter(|(id, _)| *id != me.id || !is_replacement);
@@ -109,7 +112,8 @@ pub(super) fn voters(setup: &ControllerSetup<'_>, me: ReplicaKey, is_replacement
 
 fn named_voters(setup: &ControllerSetup<'_>, me: ReplicaKey) -> VoterSet {
     if setup.initial_controllers.is_empty() {
-        // A directory of the releases before clusters says nothing of controllers, but has its cluster.
+        // A directory from a release without cluster support records no controllers, but does have a cluster
+        // id.
         let founds = setup.data_dir.initial_controllers().is_none() && setup.data_dir.cluster_id().is_some();
         let own = Voter { directory_id: me.directory_id, endpoints: setup.peer_endpoints.clone() };
         return VoterSet::new(founds.then_some((me.id, own)));

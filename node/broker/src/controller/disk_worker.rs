@@ -1,4 +1,5 @@
-//! The quorum's own group commit, so that votes and metadata never queue behind the partitions' syncs.
+//! The quorum's own group commit worker, which ensures that votes and metadata never queue behind the
+//! partitions' syncs.
 
 use super::ControllerCell;
 use super::vote_file::VoteState;
@@ -8,14 +9,15 @@ use highwater_core::quorum::VoteRecord;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// What is to be made durable. The vote goes first: what depends on it waits.
+/// A vote and a log flush that the quorum needs made durable. The vote is written first, because the messages
+/// that depend on it are waiting.
 #[derive(Debug, Default)]
 pub(super) struct DiskWork {
     pub(super) vote: Option<(VoteRecord, VoteState)>,
     pub(super) flush: Option<FlushJob>,
 }
 
-/// The worker.
+/// The background worker that persists the quorum's votes and flushes the metadata log.
 #[derive(Debug)]
 pub(crate) struct QuorumDisk {
     cell: Weak<ControllerCell>,
@@ -27,7 +29,7 @@ impl QuorumDisk {
         Self { cell, bell }
     }
 
-    /// What wakes it.
+    /// Returns the notifier that wakes this worker.
     pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }

@@ -1,4 +1,4 @@
-//! Why the metadata log cannot be used, and what the operator reads then.
+//! The errors that make the metadata log unusable, and their messages for operators.
 
 use super::QUORUM_STATE_FILE;
 use crate::storage::log::{DataDirError, LogError};
@@ -9,26 +9,27 @@ use highwater_core::metadata::RecordError;
 use highwater_core::quorum::ScanError;
 use std::{fmt, io};
 
-/// Why the metadata log cannot be used. Fatal to the node: nothing else says what it holds.
+/// An error that makes the metadata log unusable. It is fatal, because the node has no other record of what it
+/// hosts.
 #[derive(Debug)]
 pub enum MetadataError {
-    /// The log fails.
+    /// An operation on the underlying log failed.
     Log(LogError),
-    /// A batch does not read.
+    /// A batch in the metadata log cannot be parsed.
     Batch(batch::BatchError),
-    /// A record does not decode.
+    /// The metadata record at this offset cannot be decoded.
     Record(Offset, RecordError),
-    /// A record of the quorum does not decode.
+    /// The quorum's control batch at this offset cannot be decoded.
     Control(Offset),
-    /// Its epochs are out of order.
+    /// The metadata log's leader epochs are out of order at this offset.
     Epochs(Offset),
-    /// The directory cannot take note of its cluster.
+    /// The data directory cannot be used, for example because the cluster id cannot be stored in it.
     DataDir(DataDirError),
-    /// The vote cannot be read or written.
+    /// The vote file cannot be read or written.
     Vote(io::Error),
-    /// A snapshot cannot be read or written.
+    /// A metadata snapshot cannot be read or written.
     Snapshot(io::Error),
-    /// The log begins here, and the snapshot that it begins with is gone.
+    /// The metadata log starts at this offset, but no readable snapshot covers the records before it.
     SnapshotMissing(Offset),
 }
 

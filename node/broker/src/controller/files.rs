@@ -1,4 +1,4 @@
-//! The metadata log's files, as the quorum's cell uses them.
+//! Implements the quorum cell's `MetadataLog` trait on top of the log and snapshot files.
 
 use super::pace::Pace;
 use super::recovery::Place;
@@ -11,13 +11,13 @@ use highwater_core::ids::Offset;
 use highwater_core::quorum::{LogBatch, QuorumConfig, SnapshotId};
 use highwater_core::time::Now;
 
-/// The log, where it is, and when a snapshot of it is due.
+/// The metadata log, the paths of its files, and its snapshot schedule.
 #[derive(Debug)]
 pub(super) struct Files {
     pub(super) log: Log,
     pub(super) place: Place,
     pub(super) snapshots: Pace,
-    /// Has the sizes of answers.
+    /// The quorum's settings, which limit the sizes of fetch replies and snapshot chunks.
     pub(super) config: QuorumConfig,
 }
 
@@ -42,7 +42,7 @@ impl MetadataLog for Files {
 
     fn truncate(&mut self, now: Now, to: Offset) -> Result<(), MetadataError> {
         let end = self.log.truncate_to(to, now.wall)?;
-        assert_eq!(end, to, "the metadata log is cut at a batch boundary");
+        assert_eq!(end, to, "the metadata log is truncated at a batch boundary");
         Ok(())
     }
 

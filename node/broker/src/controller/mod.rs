@@ -1,18 +1,27 @@
-//! The controller's cell: the metadata quorum's machine, its log, and the controller that plans on it.
+//! The controller cell, which combines the metadata quorum's machine, its log, and the controller that plans
+//! changes to the metadata.
 //!
 //! ```text
 //!  submit(plan) ─▶ Controller plans ─▶ Quorum appends ─▶ log ─▶ flush, followers ─▶ Committed ─▶ Host::apply ─▶ answer
 //!  frames, deadlines, links ──────────▶ Quorum ─▶ frames, votes, truncations, snapshots
 //! ```
 //!
-//! Every node has one. On the leader it plans; on the others it follows, and what is committed is carried out there in
-//! the same way. What follows from committed records (partitions to open or to delete, settings to put in force)
-//! happens in order on the jobs worker, and only then do the answers leave: whoever is told that a topic exists finds
-//! its leaders serving.
+//! Every node has a [`ControllerCell`]. On the quorum's leader it plans changes; on the other nodes it follows
+//! the log, and applies committed records in the same way. The jobs worker applies the consequences of
+//! committed records in order: it opens and deletes partitions and applies settings. Replies are sent only
+//! afterwards, so a client that learns of a topic finds its leaders serving.
 //!
-//! What follows from a step is decided in [`highwater_core::cell::quorum`]. Here are its lock (`state`), its log (`files`), the
-//! start (`recovery`), `vote_file`, `snapshot`, `pace` (when a snapshot is taken), `disk_worker` (the quorum's own syncs),
-//! `bootstrap` (who votes in a new cluster), `repair` (damaged metadata) and `rescue` (a lost quorum).
+//! [`highwater_core::cell::quorum`] decides the effects of each step. This module is its shell:
+//!
+//! - `state`: the state under the lock
+//! - `files`: access to the metadata log
+//! - `recovery`: opening the log at startup
+//! - `vote_file`: the persisted vote
+//! - `snapshot` and `snapshot_schedule`: the snapshot files, and when to write one
+//! - `disk_worker`: the quorum's own syncs
+//! - `bootstrap`: the voters of a new cluster
+//! - `repair`: handling of damaged metadata
+//! - `rescue`: recovery of a lost quorum
 
 mod bootstrap;
 mod disk_worker;
@@ -66,40 +75,43 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use telling::{CommittedBy, Past};
 
-/// A sole voter leaves its old epoch, campaigns, stores its vote: more steps than that would be a loop.
+/// The maximum number of steps in which a sole voter elects itself at startup. It only has to leave its old
+/// epoch, campaign and store its vote, so more steps would indicate a loop.
 const SOLE_STEPS_MAX: usize = 8;
 
-/// After which silence of all controllers a node no longer vouches for its metadata. Another one is elected sooner, as a rule.
+/// The time without contact to any controller after which a node considers its metadata stale. A new controller
+/// is normally elected sooner.
 const STALE_MIN: Duration = Duration::from_secs(2);
 
-/// No leader is known.
+/// The value of `ControllerCell::leader` when no leader is known.
 const NOBODY: i32 = -1;
 
-/// When the answer to a plan without records leaves.
+/// When to send the reply to a plan that contains no records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
-    /// A heartbeat must not wait for a disk.
+    /// Reply without waiting for the jobs worker, because a heartbeat must not wait for disk I/O.
     AtOnce,
-    /// When the jobs worker has carried out all that is committed.
+    /// Reply after the jobs worker has applied all committed records.
     BehindCommitted,
 }
 
-/// The node around a controller.
+/// The callbacks through which a [`ControllerCell`] acts on its node.
 pub trait Host: Send + Sync {
-    /// Carries out what was committed. Called in the order committed, on the jobs worker.
+    /// Applies committed metadata to the node. Called on the jobs worker, in commit order.
     fn apply(&self, committed: &Committed);
 
-    /// This node has become the active controller. Called after everything before that is carried out.
+    /// Reports that this node has become the active controller. Called after all earlier records have been
+    /// applied.
     fn elected(&self);
 
-    /// Who the active controller is has changed.
+    /// Reports that the quorum's leader, or whether this node is the active controller, has changed.
     fn controller_changed(&self);
 
-    /// The node cannot go on.
+    /// Stops the node after a fatal failure of the metadata log.
     fn halt(&self, why: String);
 }
 
-/// The controller of a node.
+/// A node's member of the metadata quorum, which also acts as the active controller while it leads.
 pub struct ControllerCell {
     node_id: BrokerId,
     shell: Arc<Shell>,
@@ -108,7 +120,8 @@ pub struct ControllerCell {
     host: Weak<dyn Host>,
     disk: Bell,
     cell: CellLock<State>,
-    /// Whether this node plans. As is who leads, kept outside the lock for those who only ask.
+    /// Whether this node is the active controller. Like `leader`, it is mirrored outside the lock so that
+    /// readers need not lock.
     is_active: AtomicBool,
     leader: AtomicI32,
     past: Past,
@@ -121,32 +134,33 @@ impl fmt::Debug for ControllerCell {
     }
 }
 
-/// What a quorum starts with.
+/// The parameters for opening a node's metadata quorum.
 #[derive(Debug)]
 pub(crate) struct ControllerSetup<'a> {
     pub(crate) node_id: BrokerId,
-    /// Where its files are.
+    /// The data directory that contains the quorum's files.
     pub(crate) data_dir: &'a DataDir,
-    /// The controllers of the cluster that it founds or joins.
+    /// The controllers of the cluster that this node bootstraps or joins.
     pub(crate) initial_controllers: &'a [InitialController],
-    /// Whether it is told where to ask for controllers whose ids it does not know.
+    /// Whether bootstrap servers are configured, through which the node can find controllers whose ids it does
+    /// not know.
     pub(crate) has_bootstrap_servers: bool,
-    /// Where it is reached by other nodes, if it is.
+    /// The endpoints at which other nodes reach this node; may be empty.
     pub(crate) peer_endpoints: Vec<Endpoint>,
-    /// Its time-outs.
+    /// The quorum's timeouts and size limits.
     pub(crate) config: QuorumConfig,
-    /// When snapshots are taken.
+    /// The schedule of metadata snapshots.
     pub(crate) snapshots: SnapshotConfig,
-    /// For jitter.
+    /// The random seed for timer jitter.
     pub(crate) seed: u64,
-    /// The time.
+    /// The current time.
     pub(crate) now: Now,
 }
 
-/// The controller while a node starts: nothing runs beside it, so several plans share one flush.
+/// The controller during node startup. Nothing runs concurrently with it, so several plans can share one flush.
 pub(crate) struct StartingController {
     state: State,
-    /// How many damaged files of the quorum this start has found.
+    /// The number of damaged quorum files found during this startup.
     repairs: u64,
 }
 
@@ -157,13 +171,13 @@ impl fmt::Debug for StartingController {
 }
 
 impl StartingController {
-    /// Opens the metadata log, or makes it, and replays it. A sole voter leads at once; what it appends is durable
-    /// with [`StartingController::commit`].
+    /// Opens or creates the metadata log, and replays it. A sole voter becomes the leader immediately; its
+    /// appends become durable with [`StartingController::commit`].
     pub(crate) fn open(setup: &ControllerSetup<'_>) -> Result<Self, MetadataError> {
         let now = setup.now;
         let mut repairs = 0;
         let mut state = recovery::open(setup, &mut repairs)?;
-        // A sole voter campaigns, stores its vote if it must, and leads.
+        // A sole voter campaigns, stores its vote if necessary, and becomes the leader.
         for _ in 0..SOLE_STEPS_MAX {
             if !state.cell.quorum().is_sole_voter() || state.cell.is_leading() {
                 break;
@@ -184,27 +198,27 @@ impl StartingController {
         Ok(Self { state, repairs })
     }
 
-    /// Whether this node alone is the quorum, so that it can plan while it starts.
+    /// Whether this node already leads the quorum, as its sole voter, and so can plan changes during startup.
     pub(crate) const fn is_leading(&self) -> bool {
         self.state.cell.is_leading()
     }
 
-    /// This node's name in the quorum.
+    /// Returns this node's identity in the quorum: its node id and directory id.
     pub(crate) const fn replica(&self) -> ReplicaKey {
         self.state.cell.quorum().me()
     }
 
-    /// Whether this node votes, or would if it were let.
+    /// Whether this node is one of the quorum's voters, even if it may not cast a vote at the moment.
     pub(crate) fn votes(&self) -> bool {
         self.state.cell.quorum().is_voter()
     }
 
-    /// Whether nobody is known who votes.
+    /// Whether this node does not know of any voter yet.
     pub(crate) fn knows_nobody(&self) -> bool {
         self.state.cell.quorum().voters().is_empty()
     }
 
-    /// Where the metadata say that this node listens for others; nowhere before there are any.
+    /// Returns this node's peer address as recorded in the metadata, or `None` if there is no such record yet.
     pub(crate) fn listed(&self) -> Option<PeerAddress> {
         self.image().cluster_id()?;
         let me = self.state.cell.quorum().me().id;
@@ -213,12 +227,12 @@ impl StartingController {
         registered.or_else(as_voter).map(bootstrap::address)
     }
 
-    /// Everything that is known to be committed.
+    /// Returns the image of all metadata known to be committed.
     pub(crate) const fn image(&self) -> &Arc<MetadataImage> {
         self.state.cell.controller().image()
     }
 
-    /// Plans, and appends what was planned. The next plan sees it; nobody else does before
+    /// Runs `plan` and appends its records. The next plan sees them, but nothing else does until
     /// [`StartingController::commit`].
     pub(crate) fn append<R>(
         &mut self,
@@ -235,7 +249,7 @@ impl StartingController {
         Ok(response)
     }
 
-    /// Commits everything appended, with one flush.
+    /// Commits all appended records with a single flush.
     pub(crate) fn commit(&mut self, data_dir: &DataDir, now: Now) -> Result<(), MetadataError> {
         if let Some(job) = self.state.files.log.flush_job(FlushScope::All) {
             let result = job.run(&*data_dir.context().disk);
@@ -246,7 +260,8 @@ impl StartingController {
         Ok(())
     }
 
-    /// The controller of a node that runs. It hears nothing before [`ControllerCell::start`].
+    /// Converts the starting controller into the cell of a running node. The cell receives no peer messages
+    /// until [`ControllerCell::start`].
     pub(crate) fn run(
         self,
         shell: Arc<Shell>,
@@ -275,8 +290,8 @@ fn leader_of(state: &State) -> i32 {
 }
 
 impl ControllerCell {
-    /// Lets it hear peers and deadlines, and tells the transport where the voters are. Answers its worker, which is to
-    /// be started.
+    /// Registers the cell for peer messages and timers, and gives the transport the voters' addresses. Returns
+    /// the disk worker, which the caller must start.
     pub(crate) fn start(&self, initial: &[InitialController]) -> Arc<QuorumDisk> {
         for controller in initial {
             self.shell.peers.place(controller.id, controller.address());
@@ -286,23 +301,25 @@ impl ControllerCell {
         self.shell.peers.watch_links(me.clone());
         let voters = self.cell.lock().map(|state| state.cell.quorum().voters().clone()).unwrap_or_default();
         self.meet(&voters);
-        // Whatever was decided while the node started is delivered, and the first deadline is armed.
+        // An empty step delivers the effects from startup and arms the first deadline.
         self.with(|_, _| After::default());
         self.disk.ring();
         Arc::new(QuorumDisk::new(me, self.disk.clone()))
     }
 
-    /// Whether this node plans: it leads the quorum and has everything before its epoch committed.
+    /// Whether this node is the active controller: it leads the quorum, and all records from before its epoch
+    /// are committed.
     pub fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// Whether operators are to hear of these changes from this node: they happen now, and no other controller has told of them.
+    /// Whether this node should log these committed changes for operators, because they are recent and no other
+    /// controller has logged them.
     pub(crate) fn is_news(&self, committed: &Committed) -> bool {
         self.past.is_news(committed.image.offset())
     }
 
-    /// Who leads the quorum, as far as this node knows.
+    /// Returns the quorum's leader, as far as this node knows.
     pub fn active_controller(&self) -> Option<BrokerId> {
         match self.leader.load(Ordering::Acquire) {
             NOBODY => None,
@@ -310,64 +327,72 @@ impl ControllerCell {
         }
     }
 
-    /// Everything that is committed. The node's view is behind it while the jobs worker has not carried all of it out.
+    /// Returns the image of all committed metadata. The node's view lags behind this image until the jobs
+    /// worker has applied all of it.
     pub(crate) fn committed_image(&self) -> Option<Arc<MetadataImage>> {
         self.cell.lock().ok().map(|state| state.cell.controller().image().clone())
     }
 
-    /// Whose silence made this node the leader of the quorum, if it leads.
+    /// Returns the previous leader whose silence led to this node's election. `None` if this node does not
+    /// lead, was handed the leadership, or found the previous leader's process dead.
     pub fn silent_predecessor(&self) -> Option<BrokerId> {
         self.cell.lock().ok().and_then(|state| state.cell.quorum().silent_predecessor())
     }
 
-    /// Whether this node leads the quorum and was followed so lately that nobody else can lead it.
+    /// Whether this node leads the quorum and its followers were in contact so recently that no other node can
+    /// be the leader.
     pub fn is_followed(&self) -> bool {
         let now = self.shell.control_clock().mono();
         self.cell.lock().is_ok_and(|state| state.cell.quorum().is_followed(now))
     }
 
-    /// For how long this node cannot know of new metadata, see [`Quorum::silence`].
+    /// Returns how long this node has been unable to learn of new metadata; see [`Quorum::silence`].
     pub fn silence(&self) -> Duration {
         let now = self.shell.control_clock().mono();
         self.cell.lock().map_or(Duration::MAX, |state| state.cell.quorum().silence(now))
     }
 
-    /// As [`ControllerCell::silence`], if it has lasted so long that what the metadata say of others may be wrong.
+    /// Returns [`ControllerCell::silence`] if it has lasted so long that the metadata about other nodes may be
+    /// outdated, and otherwise `None`.
     pub fn stale(&self) -> Option<Duration> {
         Some(self.silence()).filter(|silence| *silence >= STALE_MIN)
     }
 
-    /// The quorum as this node sees it.
+    /// Returns this node's view of the quorum, or `None` if the cell's lock is poisoned.
     pub fn status(&self) -> Option<QuorumStatus> {
         let now = self.shell.control_clock().mono();
         self.cell.lock().ok().map(|state| state.cell.quorum().describe(now))
     }
 
-    /// The voters, committed or not.
+    /// Returns the latest voter set, whether or not it is committed.
     pub fn voters(&self) -> VoterSet {
         self.cell.lock().map(|state| state.cell.quorum().voters().clone()).unwrap_or_default()
     }
 
-    /// The newest epoch heard of.
+    /// Returns the highest quorum epoch that this node has seen.
     pub fn epoch(&self) -> Option<LeaderEpoch> {
         self.cell.lock().ok().map(|state| state.cell.quorum().epoch())
     }
 
-    /// Looks at the quorum and its log together, for oracles that compare them (O39); `None` if the cell is broken.
+    /// Calls `inspector` with the quorum and its log under one lock, for oracles that compare them (O39).
+    /// Returns `None` if the lock is poisoned.
     pub fn inspect<R>(&self, look: impl FnOnce(&Quorum, &Log) -> R) -> Option<R> {
         let state = self.cell.lock().ok()?;
         Some(look(state.cell.quorum(), &state.files.log))
     }
 
-    /// How many wait for a commit: plans, and changes of voters (O43).
+    /// Returns the number of plans and voter changes that wait for a commit (O43).
     pub fn waiting(&self) -> usize {
         self.cell.lock().map_or(0, |state| state.cell.waiting())
     }
 
-    /// Plans, and calls `then` with the answer once what was planned, and all that it was planned on, is committed (CQ-11),
-    /// and its own records are carried out here; with
-    /// [`NotController`] on a node that does not plan, or that ceases to before the commit. If the metadata log fails,
-    /// `then` is never called: the node is about to end.
+    /// Runs `plan` and appends its records. Calls `on_reply` with the plan's response once those records, and
+    /// all records that the plan was based on, are committed (CQ-11), and the plan's own records are applied on
+    /// this node.
+    ///
+    /// `on_reply` receives [`NotController`] if this node is not the active controller, or loses that role
+    /// before the commit. If the metadata log fails, `on_reply` is never called, because the node is about to
+    /// stop.
     pub fn submit<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,
@@ -376,8 +401,9 @@ impl ControllerCell {
         self.submit_with(Order::AtOnce, plan, then);
     }
 
-    /// As [`ControllerCell::submit`], for a client, whose next request must find what this answer speaks of. A plan without
-    /// records may rest on some that are committed and not carried out here yet, such as those of a predecessor.
+    /// Like [`ControllerCell::submit`], but always waits until all committed records are applied on this node,
+    /// so that the client's next request sees the state that the reply describes. A plan without records may
+    /// depend on records that are committed but not yet applied, such as a predecessor's.
     pub(crate) fn submit_for_client<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,
@@ -411,7 +437,8 @@ impl ControllerCell {
         }
     }
 
-    /// Adds a voter (KIP-853), which may take `wait` to catch up. The answer comes once the change is committed.
+    /// Adds a voter (KIP-853), allowing it up to `wait` to catch up. Calls `on_reply` once the change is
+    /// committed or has failed.
     pub fn add_voter(
         &self,
         id: BrokerId,
@@ -425,12 +452,13 @@ impl ControllerCell {
         });
     }
 
-    /// Why a voter at these endpoints would not be found after a restart of all nodes, or would not find another, if so.
+    /// Returns an error message if a new voter at `endpoints` and the existing voters could not reach each
+    /// other after a restart of all nodes.
     pub(crate) fn voter_fault(&self, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
         reach::fault(&self.voters(), id, endpoints)
     }
 
-    /// Removes a voter (KIP-853). The answer comes once the change is committed.
+    /// Removes a voter (KIP-853). Calls `on_reply` once the change is committed or has failed.
     pub fn remove_voter(
         &self,
         id: BrokerId,
@@ -444,7 +472,8 @@ impl ControllerCell {
         });
     }
 
-    /// A voter listens there: if it leads, this node writes down that it moved, so that all nodes can be restarted at once.
+    /// Records a voter's new address in the metadata log if this node is the active controller, so that the
+    /// voters still find each other after all nodes restart at once.
     pub(crate) fn voter_is_at(&self, id: BrokerId, address: &PeerAddress) {
         let PeerAddress { host, port } = address.clone();
         let endpoints = vec![Endpoint { listener: PEER_LISTENER.to_owned(), host, port }];
@@ -458,12 +487,13 @@ impl ControllerCell {
         });
     }
 
-    /// Stands down before the node stops, so that another controller is found at once.
+    /// Resigns the leadership before the node stops, so that another controller is elected without waiting for
+    /// a timeout.
     pub(crate) fn resign(&self) {
         self.with(|state, now| state.step(now, Input::Resign));
     }
 
-    /// Flushes and closes the metadata log, at the end.
+    /// Flushes and closes the metadata log at shutdown.
     pub fn close(&self) -> Result<(), LogError> {
         match self.cell.lock() {
             Ok(mut state) => state.close(),
@@ -471,7 +501,7 @@ impl ControllerCell {
         }
     }
 
-    /// One step under the lock, and what follows from it.
+    /// Runs `step` under the cell's lock, then carries out its effects.
     fn with(&self, step: impl FnOnce(&mut State, Now) -> After) {
         let now = self.shell.control_clock().now();
         let mut state = match self.cell.lock() {
@@ -496,7 +526,7 @@ impl ControllerCell {
         let wants_disk = state.wants_flush || state.wants_vote.is_some();
         let due = state.cell.quorum().next_timeout().into_iter().chain(state.snapshot_due()).min();
         let arm = state.alarm.arm(due);
-        // Under the lock, so that what is committed is carried out in the order committed.
+        // Queue under the lock, so that committed records are applied in commit order.
         planted!(
             CommitsQueuedUnderLock,
             {
@@ -524,7 +554,7 @@ impl ControllerCell {
         }
     }
 
-    /// Hands what was committed, and the answers that waited for it, to the jobs worker.
+    /// Submits the committed records, and the replies that waited for them, to the jobs worker.
     fn carry_out(&self, after: &mut After) {
         let (committed, ready) = (std::mem::take(&mut after.committed), std::mem::take(&mut after.ready));
         let is_elected = std::mem::take(&mut after.is_elected);
@@ -554,7 +584,7 @@ impl ControllerCell {
                 self.check_snapshot(id);
             }
             let frame = Frame::with_payload(FrameKind::Quorum, MESSAGE_VERSION, message.encode(), payload);
-            // Whoever is not reached asks again, or is asked again.
+            // A failed send can be ignored, because the quorum protocol retries its requests.
             let _ = self.shell.peers.send(to, Class::Control, frame);
         }
         for (then, outcome) in after.answered {
@@ -604,31 +634,33 @@ impl ControllerCell {
         });
     }
 
-    /// Removes what lies before the log's new beginning. The beginning is made durable first.
+    /// Removes the segments and snapshots before the metadata log's new start offset, after persisting that
+    /// offset.
     fn clean_up(&self) {
         let me = self.me.clone();
         self.shell.jobs.submit(move || {
             let Some(cell) = me.upgrade() else { return };
             if let Err(error) = cell.data_dir.recovery_points().write() {
-                return tracing::error!(%error, "the metadata log's beginning was not stored; its old files stay");
+                return tracing::error!(%error, "the metadata log's start offset was not stored; keeping its old files");
             }
             let Ok(mut state) = cell.cell.lock() else { return };
             state.remove_doomed(cell.shell.control_clock().now());
             let (start, place) = (state.cell.quorum().log_start(), state.files.place.clone());
             drop(state);
             if let Err(error) = snapshot::remove_below(&*place.disk, &place.log_dir, start) {
-                tracing::warn!(%error, "older snapshots of the metadata stay");
+                tracing::warn!(%error, "failed to remove older metadata snapshots");
             }
         });
     }
 
-    /// Tells the transport where voters are.
+    /// Gives the transport the addresses of the other voters.
     fn meet(&self, voters: &VoterSet) {
         for (id, voter) in voters.iter().filter(|(id, _)| *id != self.node_id) {
             if let Some(endpoint) = voter.endpoints.first() {
                 self.shell.peers.set_address(id, Some(bootstrap::address(endpoint)));
             } else if let Some(at) = self.shell.peers.caller(id) {
-                // A mere controller has got its vote back, and no registration has told where it listens.
+                // A controller-only node has regained its vote, and has no broker registration that contains
+                // its address.
                 self.voter_is_at(id, &at);
             }
         }
@@ -644,7 +676,7 @@ impl ControllerCell {
         let flush = if wants_flush { state.files.log.flush_job(FlushScope::All) } else { None };
         drop(state);
         if wants_flush && flush.is_none() {
-            // Everything is on the device already; the machine waits to hear so.
+            // Everything is already flushed, but the machine still waits for the confirmation.
             self.with(|state, now| state.flushed(now));
         }
         Some(DiskWork { vote, flush })
@@ -667,12 +699,12 @@ impl ControllerCell {
         if job.seals
             && let Err(error) = self.data_dir.recovery_points().write()
         {
-            tracing::error!(%error, "recovery points were not written; the next start reads more");
+            tracing::error!(%error, "failed to write the recovery points; the next startup scans more of the log");
         }
     }
 
     fn halt(&self, why: &str) {
-        tracing::error!(why, "the metadata log failed; the node ends");
+        tracing::error!(why, "the metadata log failed; stopping the node");
         if let Some(host) = self.host.upgrade() {
             host.halt(format!("the metadata log failed: {why}"));
         }
@@ -696,7 +728,7 @@ impl FrameHandler for ControllerCell {
             return tracing::warn!(
                 from,
                 version,
-                "a message of the metadata quorum cannot be read; it is dropped"
+                "dropping a metadata quorum message that cannot be decoded"
             );
         };
         let payload = joined(frame.payload);
@@ -705,7 +737,7 @@ impl FrameHandler for ControllerCell {
     }
 }
 
-/// The parts of a payload in one piece; without a copy if it is one.
+/// Concatenates the parts of a payload. A single part is returned without copying.
 fn joined(mut payload: Vec<Bytes>) -> Bytes {
     if payload.len() <= 1 {
         return payload.pop().unwrap_or_default();

@@ -1,19 +1,23 @@
-//! When a snapshot of the metadata is due: by bytes behind the last one, or by its age (KIP-630, KIP-876).
+//! Decides when a metadata snapshot is due: by the bytes appended since the last snapshot, or by its age
+//! (KIP-630, KIP-876).
 //!
-//! Not the snapshots themselves: those are `snapshot`'s.
+//! The `snapshot` module reads and writes the files.
 
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// How long a snapshot that could not be written is waited with. The disk that refused it refuses the next one, too.
+/// The delay before a failed metadata snapshot is retried. A disk that failed one write would probably fail an
+/// immediate retry too.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// How often snapshots are taken.
+/// The thresholds that trigger a metadata snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotConfig {
-    /// `metadata.log.max.record.bytes.between.snapshots`
+    /// The number of appended bytes that triggers a snapshot, from
+    /// `metadata.log.max.record.bytes.between.snapshots`.
     pub(crate) bytes_max: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; `None` if age does not matter.
+    /// The snapshot age that triggers a new snapshot, from `metadata.log.max.snapshot.interval.ms`. `None`
+    /// disables this trigger.
     pub(crate) interval: Option<Duration>,
 }
 
@@ -23,39 +27,41 @@ impl Default for SnapshotConfig {
     }
 }
 
-/// How much has gathered since the last snapshot, and since when.
+/// Tracks the bytes appended and the time elapsed since the last metadata snapshot, to decide when the next is
+/// due.
 #[derive(Debug)]
 pub(super) struct Pace {
     config: SnapshotConfig,
-    /// Appended since what the last snapshot holds.
+    /// The bytes appended after the end of the last snapshot.
     bytes: u64,
-    /// How much of `bytes` the snapshot that is being written holds.
+    /// The part of `bytes` that the snapshot being written covers. `None` if no snapshot is being written.
     underway: Option<u64>,
-    /// When the last one was taken; at first, when the node started.
+    /// The time of the last snapshot; initially the time at which the node started.
     last: Instant,
-    /// Before then none is tried: the disk refused one.
+    /// The earliest time for the next attempt, after a snapshot failed.
     not_before: Option<Instant>,
 }
 
 impl Pace {
-    /// A log with so many bytes behind its newest snapshot.
+    /// Creates the schedule for a log that has `bytes` bytes after its newest snapshot.
     pub(super) const fn new(config: SnapshotConfig, bytes: u64, now: Instant) -> Self {
         Self { config, bytes, underway: None, last: now, not_before: None }
     }
 
-    /// The log has grown.
+    /// Records that `bytes` bytes were appended to the log.
     pub(super) fn appended(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Whether a snapshot should be taken now, given that there is anything to take.
+    /// Whether a snapshot should be written now, assuming that there are new committed records.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         let is_held_back = self.underway.is_some() || self.not_before.is_some_and(|at| now < at);
         let is_old = self.config.interval.is_some_and(|interval| self.last + interval <= now);
         !is_held_back && (is_old || self.bytes >= self.config.bytes_max)
     }
 
-    /// When time alone makes one due; `None` if it never does.
+    /// Returns the time at which a snapshot becomes due without further appends. `None` if it never does, or
+    /// one is being written.
     pub(super) fn due_at(&self) -> Option<Instant> {
         if self.underway.is_some() {
             return None;
@@ -68,12 +74,12 @@ impl Pace {
         }
     }
 
-    /// One is being written.
+    /// Records that writing a snapshot has started.
     pub(super) fn begun(&mut self) {
         self.underway = Some(self.bytes);
     }
 
-    /// It is on the disk.
+    /// Records that the snapshot being written is now durable.
     pub(super) fn taken(&mut self, now: Instant) {
         let held = self.underway.take().unwrap_or(0);
         self.bytes = self.bytes.saturating_sub(held);
@@ -81,14 +87,14 @@ impl Pace {
         self.not_before = None;
     }
 
-    /// It could not be written. Answers when it is tried again.
+    /// Records that the snapshot could not be written. Returns the delay until the next attempt.
     pub(super) fn failed(&mut self, now: Instant) -> Duration {
         self.underway = None;
         self.not_before = Some(now + RETRY_AFTER);
         RETRY_AFTER
     }
 
-    /// The log begins anew at a snapshot of the leader's.
+    /// Records that the log was reset to a snapshot fetched from the leader.
     pub(super) fn installed(&mut self, now: Instant) {
         self.bytes = 0;
         self.underway = self.underway.map(|_| 0);
@@ -121,7 +127,7 @@ mod tests {
         pace.appended(60);
         assert!(!pace.is_due(at(1)), "one at a time");
         pace.taken(at(2));
-        assert!(!pace.is_due(at(2)), "60 are behind it");
+        assert!(!pace.is_due(at(2)), "only 60 bytes follow the snapshot");
         pace.appended(40);
         assert!(pace.is_due(at(2)));
         assert_eq!(pace.due_at(), None, "time alone changes nothing");

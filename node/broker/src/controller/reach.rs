@@ -1,13 +1,13 @@
-//! Whether voters can find each other after a restart of all of them: then they have nothing but the addresses in their
-//! metadata.
+//! Checks that voters can reach each other after all of them restart, when they know only the addresses in
+//! their metadata.
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
 use highwater_core::quorum::VoterSet;
 use std::net::IpAddr;
 
-/// Why a new voter at these endpoints and the present ones would not find each other, if they would not: one of them listens
-/// where only its own machine reaches it.
+/// Returns an error message if a new voter at `endpoints` and the existing voters could not reach each other,
+/// because one listens on loopback and another does not.
 pub(super) fn fault(voters: &VoterSet, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
     let new = (id, endpoints.first()?);
     let others = voters.iter().filter(|(other, _)| *other != id);
@@ -52,7 +52,7 @@ mod tests {
         assert_eq!(
             named(&["127.0.0.1"], "10.0.0.3").as_deref(),
             Some("1"),
-            "the one that founded the cluster"
+            "the node that bootstrapped the cluster"
         );
         let why = fault(&voters(&["127.0.0.1"]), BrokerId(9), &at("node9")).unwrap();
         assert!(why.contains("start node 1 with --peer-listen"), "{why}");

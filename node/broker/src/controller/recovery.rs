@@ -1,5 +1,5 @@
-//! What a node finds of the metadata log when it starts: positions, epochs, voters, the newest snapshot, and the image
-//! as far as it is known to be committed.
+//! Recovers the metadata quorum's state at startup: the log's offsets and epochs, the voters, the newest
+//! snapshot, and the image of the records known to be committed.
 
 use super::files::Files;
 use super::pace::Pace;
@@ -17,13 +17,13 @@ use highwater_core::time::Timestamp;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Where quorum files are.
+/// The disk and directories that hold the quorum's files.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub(super) disk: Arc<dyn Disk>,
-    /// The data directory: the vote is here.
+    /// The data directory, which contains the vote file.
     pub(super) data_dir: PathBuf,
-    /// The log's directory: snapshots are here.
+    /// The metadata log's directory, which also contains the snapshots.
     pub(super) log_dir: PathBuf,
 }
 
@@ -34,14 +34,15 @@ impl Place {
     }
 }
 
-/// Opens the quorum's files. Damage is repaired where another node can have a copy, and counted in `repairs`.
+/// Opens the quorum's files. Repairs damage if another node may have a copy or the lost data are not needed,
+/// and counts each repair in `repairs`.
 pub(super) fn open(setup: &ControllerSetup<'_>, repairs: &mut u64) -> Result<State, MetadataError> {
     let (disk, path) = (&*setup.data_dir.context().disk, setup.data_dir.path());
     let read_vote = || vote_file::read(disk, path).map_err(MetadataError::Vote);
     let vote = match read_vote() {
         Err(damage) if damage.is_damage() => {
             if open_with(setup, None).is_ok_and(|state| state.cell.quorum().is_sole_voter()) {
-                tracing::warn!(%damage, "the only voter needs no stored vote, so the file is written anew; check the disk");
+                tracing::warn!(%damage, "the only voter needs no stored vote, so the file is rewritten; check the disk");
                 vote_file::write(disk, path, VoteState::default()).map_err(MetadataError::Vote)?;
             } else {
                 repair::become_new_replica(setup, &damage)?;
@@ -61,13 +62,13 @@ pub(super) fn open(setup: &ControllerSetup<'_>, repairs: &mut u64) -> Result<Sta
     }
 }
 
-/// Opens the metadata log, or makes it.
+/// Opens or creates the metadata log.
 pub(super) fn open_log(data_dir: &DataDir, now: Timestamp) -> Result<(Log, RecoveryReport), LogError> {
     let config = LogConfig { is_delete_policy: false, file_delete_delay_ms: 0, ..LogConfig::default() };
     data_dir.open_log(METADATA_TOPIC, METADATA_PARTITION, config, now)
 }
 
-/// Whether a start would find the log or its snapshot damaged.
+/// Whether startup would find the metadata log or its snapshot damaged.
 pub(super) fn is_damaged(data_dir: &DataDir, now: Timestamp) -> Result<bool, MetadataError> {
     let read = || {
         let (mut log, _) = open_log(data_dir, now)?;
@@ -93,7 +94,7 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Sta
     if let Some((id, _)) = &loaded
         && id.end > log.end()
     {
-        // A snapshot was installed, and the node stopped before the log was begun anew behind it.
+        // A snapshot was installed, but the node stopped before it reset the log to the snapshot's end.
         log.reset_to(id.end, now.wall)?;
     }
     let VoteState { vote: record, committed, replica } = vote.unwrap_or_default();
@@ -123,8 +124,9 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Sta
     Ok(State::new(cell, files, replica))
 }
 
-/// Partitions are made only after their metadata are on the disk. Beside them, an empty metadata log has lost all it had, and a
-/// cluster that was founded on it would delete them.
+/// Fails if the data directory contains partitions although the metadata log is empty. Partitions are created
+/// only after their metadata are durable, so the log must have lost its contents, and a cluster bootstrapped
+/// from it would delete the partitions.
 fn check_no_partitions(data_dir: &DataDir, place: &Place) -> Result<(), LogError> {
     if data_dir.logs()?.iter().all(|found| found.topic == METADATA_TOPIC || found.topic_id.is_none()) {
         return Ok(());
@@ -142,7 +144,7 @@ fn base(
     loaded: Option<(SnapshotId, snapshot::Loaded)>,
     bootstrap: VoterSet,
 ) -> Result<Base, MetadataError> {
-    // Whatever the log holds before the snapshot is not needed any more.
+    // The records before the snapshot's end are no longer needed.
     if let Some((id, loaded)) = loaded {
         let snapshot::Loaded { image, voters } = loaded;
         return Ok(Base { start: id, snapshot: Some(id), image, voters, bootstrap });
@@ -154,17 +156,18 @@ fn base(
     Ok(Base { start, snapshot: None, image: MetadataImage::default(), voters: None, bootstrap })
 }
 
-/// Where the replay begins.
+/// The state from which the metadata log is replayed: the newest snapshot, or an empty image at offset 0.
 struct Base {
     start: SnapshotId,
     snapshot: Option<SnapshotId>,
     image: MetadataImage,
-    /// The voters, if the snapshot tells them.
+    /// The voters, if the snapshot records them.
     voters: Option<VoterSet>,
     bootstrap: VoterSet,
 }
 
-/// The newest snapshot that is whole. One that is damaged is passed over if an older one still reaches the log.
+/// Loads the newest intact snapshot. Falls back from a damaged snapshot to an older one if that still reaches
+/// `log_start`.
 fn newest_snapshot(
     place: &Place,
     log_start: Offset,
@@ -175,14 +178,14 @@ fn newest_snapshot(
         match snapshot::read(disk, &snapshot::path(&place.log_dir, id), id) {
             Ok(loaded) => return Ok(Some((id, loaded))),
             Err(error) => {
-                tracing::error!(%error, "a snapshot of the metadata is damaged; an older one is tried");
+                tracing::error!(%error, "a snapshot of the metadata is damaged; trying an older one");
             }
         }
     }
     Ok(None)
 }
 
-/// Reads what the log tells behind its base; how much of it there is.
+/// Scans the log after `base` for epochs and voters. Returns the scan and the number of bytes scanned.
 fn scan(log: &Log, base: &Base) -> Result<(Scan, u64), MetadataError> {
     let mut scan = Scan::new(base.voters.clone(), base.bootstrap.clone());
     let mut bytes = 0;
@@ -193,13 +196,14 @@ fn scan(log: &Log, base: &Base) -> Result<(Scan, u64), MetadataError> {
             continue;
         }
         bytes += header.size_bytes() as u64;
-        // No checksum covers a batch's epoch. But only a new leader's control batch begins one.
+        // No checksum covers a batch's epoch, so check that only a new leader's control batch starts an epoch.
         let continues_epoch = header.leader_epoch == epoch || epoch == LeaderEpoch::NONE;
         if !continues_epoch && !header.attributes.is_control() {
             return Err(MetadataError::Epochs(header.base_offset));
         }
         epoch = header.leader_epoch;
-        // Reading checks the batch. Damage must show now, while it can be repaired, and not when the batch is committed.
+        // Reading verifies the batch. Damage must be detected now, while it can be repaired, and not when the
+        // batch is committed.
         let batch = log.read_batch(header.base_offset)?;
         if scan.observe(&header)?
             && let Some(batch) = batch

@@ -1,10 +1,13 @@
-//! What a node does when it starts on damaged metadata: it becomes a new replica of the metadata log, and fetches it again.
+//! Repairs damaged metadata at startup: the node becomes a new replica of the metadata log and fetches the log
+//! again.
 //!
-//! A voter that has lost records or its vote must not vote under its old name: it might elect a leader that lacks what it has
-//! acknowledged, or vote twice. So it takes a new directory id in the quorum, as a replaced disk would have, and gets its vote
-//! back once it has caught up. Its partitions are whole, so its broker registers with the directory id that it always had.
+//! A voter that has lost records or its vote must not vote under its old identity, because it might elect a
+//! leader that lacks records it has acknowledged, or vote twice. It therefore takes a new directory id in the
+//! quorum, as a replaced disk would, and regains its vote once it has caught up. Its partitions are intact, so
+//! its broker still registers with the original directory id.
 //!
-//! The damaged log is kept as `metadata.N-damaged`. If no other node has a copy after all, [`super::rescue`] reads it there.
+//! The damaged log is retained as `metadata.N-damaged`. If no other node has a copy after all,
+//! [`super::rescue`] reads it from there.
 
 use super::vote_file::{self, VoteState};
 use super::{ControllerSetup, MetadataError};
@@ -16,15 +19,15 @@ use highwater_core::random;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The metadata log's id, as Kafka's.
+/// The topic id and partition of the metadata log, the same as in Kafka.
 pub(super) const METADATA_PARTITION: TopicPartition = TopicPartition {
     topic_id: TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]),
     partition: PartitionIndex(0),
 };
 
 impl MetadataError {
-    /// Whether stored bytes are wrong or gone. A record that passes its checksum and cannot be read is of a newer release, and
-    /// another copy would be no better.
+    /// Whether the error means that stored bytes are corrupt or missing. A record that passes its checksum but
+    /// cannot be decoded is not damage: it comes from a newer release, so another copy would not help.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             Self::Log(error) => matches!(error, LogError::Corrupt(_)),
@@ -34,7 +37,7 @@ impl MetadataError {
         }
     }
 
-    /// The same error, with the way out if it is damage that the node could not repair.
+    /// Adds recovery advice to the error if it is damage that the node could not repair.
     pub(crate) fn with_advice(self, data_dir: &Path) -> Self {
         if !self.is_damage() {
             return self;
@@ -49,36 +52,38 @@ impl MetadataError {
     }
 }
 
-/// Where the metadata log of a data directory is.
+/// Returns the path of the metadata log's directory within `data_dir`.
 pub(super) fn log_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(dir_name(METADATA_TOPIC, METADATA_PARTITION.partition))
 }
 
-/// The metadata logs that were set aside in a data directory.
+/// Lists the damaged metadata logs that were set aside in `data_dir`.
 pub(super) fn damaged_logs(disk: &dyn Disk, data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let is_one = |name: &str| name.starts_with("metadata.") && name.ends_with("-damaged");
     let entries = disk.list(data_dir)?;
     Ok(entries.iter().filter(|entry| is_one(&entry.name)).map(|entry| data_dir.join(&entry.name)).collect())
 }
 
-/// Moves the metadata log and its snapshots out of the way, and answers where they are now.
+/// Renames the metadata log's directory, with its snapshots, to `metadata.N-damaged`, and returns the new path.
 pub(super) fn set_aside(data_dir: &DataDir) -> Result<PathBuf, MetadataError> {
     let (disk, path) = (&*data_dir.context().disk, data_dir.path());
     let failed = |source| LogError::Io { what: "set aside", path: log_dir(path), source };
     let taken = damaged_logs(disk, path).map_err(failed)?;
     let mut names = (1..=taken.len() + 1).map(|number| path.join(format!("metadata.{number}-damaged")));
-    let to = names.find(|name| !taken.contains(name)).expect("there is one name more than are taken");
+    let to = names.find(|name| !taken.contains(name)).expect("there are more candidates than existing names");
     match disk.rename(&log_dir(path), &to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error).into()),
         _ => disk.sync_dir(path).now().map_err(failed)?,
     }
-    // Only now: without its recovery point, the damaged log would pass for one with a torn end, and be cut.
+    // Forget the recovery point only after the rename. Without it, the damaged log would look like one with a
+    // torn tail, and would be truncated.
     data_dir.recovery_points().forget(METADATA_PARTITION);
     data_dir.recovery_points().write()?;
     Ok(to)
 }
 
-/// Makes the node a new replica, which has no vote. The log stays if only the vote is damaged.
+/// Gives the node a new replica identity, which has no vote, and sets the metadata log aside. The log is kept
+/// if only the vote file is damaged.
 pub(super) fn become_new_replica(
     setup: &ControllerSetup<'_>,
     damage: &MetadataError,
@@ -86,7 +91,8 @@ pub(super) fn become_new_replica(
     let (disk, path) = (&*setup.data_dir.context().disk, setup.data_dir.path());
     let first = random::mix(setup.seed ^ setup.now.wall.0.cast_unsigned());
     let replica = DirectoryId(crate::runtime::uuid([first, random::mix(first)]));
-    // Before the log goes: a crash in between must not leave the old name with an empty log.
+    // Write the new identity before the log is moved: a crash in between must not leave the old identity with
+    // an empty log.
     let renewed = VoteState { replica: Some(replica), ..VoteState::default() };
     vote_file::write(disk, path, renewed).map_err(MetadataError::Vote)?;
     if matches!(damage, MetadataError::Vote(_)) {

@@ -1,8 +1,9 @@
-//! The recovery of a lost quorum on the data directory of one stopped node. What the new metadata are is decided in
-//! [`highwater_core::metadata::rescue`]; here they are read and written.
+//! Recovers a lost quorum from the data directory of one stopped node. [`highwater_core::metadata::rescue`]
+//! decides the new metadata; this module reads and writes the files.
 //!
-//! The recovery is one file: a snapshot far behind the end of the log, whose only voter is this node. The next start begins the
-//! log anew there, as it does behind a snapshot that was fetched. So an interruption leaves the old quorum or the new one.
+//! The recovery consists of one file: a snapshot far beyond the end of the log, with this node as the only
+//! voter. The next startup resets the log to that snapshot, as it does for a fetched snapshot. An interruption
+//! therefore leaves either the old quorum or the new one.
 
 use super::bootstrap::address;
 use super::salvage::{self, Salvaged};
@@ -21,16 +22,16 @@ use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 use std::io;
 use std::path::PathBuf;
 
-/// Why a quorum cannot be recovered from a directory.
+/// The reason why a quorum cannot be recovered from a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum RescueError {
-    /// Its files cannot be read or written.
+    /// The directory's metadata files cannot be read or written.
     #[error("{0}")]
     Metadata(MetadataError),
-    /// It has neither metadata nor partitions.
+    /// The directory contains neither metadata nor partitions.
     #[error("it has no metadata and no partitions: use the directory of a node that has survived")]
     Empty,
-    /// The quorum was recovered so often that its epochs are used up.
+    /// The quorum has been recovered so often that no epoch is left.
     #[error("the quorum's epochs are used up: restore a backup into a new cluster")]
     NoEpochLeft,
 }
@@ -47,22 +48,24 @@ impl From<LogError> for RescueError {
     }
 }
 
-/// What a recovery from one directory would do.
+/// A plan to recover a lost quorum from one node's data directory. [`RescuePlan::execute`] applies it.
 #[derive(Debug)]
 pub struct Rescue {
-    /// The node, by its name in the quorum.
+    /// The surviving node's identity in the quorum.
     pub me: ReplicaKey,
-    /// The other voters of the lost quorum, and where they listen.
+    /// The other voters of the lost quorum, with their peer addresses if known.
     pub other_voters: SortedMap<BrokerId, Option<PeerAddress>>,
-    /// How far the directory has the metadata. The survivor with the largest offset loses least.
+    /// The end offset of the metadata in this directory. Recovering from the survivor with the highest offset
+    /// loses the least.
     pub known_end: Offset,
-    /// When the last change was made that it knows, if its log tells.
+    /// The time of the last metadata change in this directory. `None` if the log has no batch after the
+    /// snapshot.
     pub changed_at: Option<Timestamp>,
-    /// Where the metadata are damaged, if they are.
+    /// The path at which the metadata are damaged, if any.
     pub damaged: Option<PathBuf>,
-    /// The metadata of the new quorum.
+    /// The metadata for the new quorum.
     pub rescued: Rescued,
-    /// Whether the node is the only voter already, and can start on what it has.
+    /// Whether no recovery is needed, because the node is already the only voter and its metadata are intact.
     pub is_needless: bool,
     snapshot: SnapshotId,
     voters: VoterSet,
@@ -71,7 +74,8 @@ pub struct Rescue {
 }
 
 impl Rescue {
-    /// Reads the directory. It changes no more than a start would, which cuts a torn batch off.
+    /// Reads the data directory and plans the recovery. Changes no more than a normal startup would, which
+    /// truncates a torn batch.
     pub fn plan(data_dir: &DataDir, id: BrokerId, now: Timestamp) -> Result<Self, RescueError> {
         let vote = match vote_file::read(&*data_dir.context().disk, data_dir.path()) {
             Err(error) if !vote_file::is_damage(&error) => return Err(MetadataError::Vote(error).into()),
@@ -100,7 +104,7 @@ impl Rescue {
         let epoch = recovery_epoch(known.last_epoch.max(vote.vote.epoch), id);
         let epoch = epoch.ok_or(RescueError::NoEpochLeft)?;
         let rescued = survivor.rescue(&known.image);
-        // A log of the releases before clusters names no voters.
+        // A log from a release without cluster support records no voters.
         let is_sole = other_voters.is_empty() && (known.voters.is_empty() || known.voters.contains(me));
         Ok(Self {
             me,
@@ -117,15 +121,15 @@ impl Rescue {
         })
     }
 
-    /// Makes the node the only voter. Durable when it returns.
+    /// Makes the node the only voter. The change is durable when this function returns.
     pub fn execute(&self, data_dir: &DataDir) -> Result<(), RescueError> {
         let (disk, path) = (&*data_dir.context().disk, data_dir.path());
         let log_dir = repair::log_dir(path);
-        // The file may be damaged, and the node would take that for a reason to give its vote up.
+        // Rewrite the vote file: if it were damaged, the node would give up its vote at startup.
         vote_file::write(disk, path, self.vote).map_err(MetadataError::Vote)?;
         if self.damaged.is_some() {
             repair::set_aside(data_dir)?;
-            // Makes the directory, with the file that names its topic.
+            // Opening the log creates its directory, including the file that identifies its topic.
             let (mut log, _) = recovery::open_log(data_dir, self.now)?;
             log.close()?;
             data_dir.sync_names()?;
@@ -135,17 +139,18 @@ impl Rescue {
         Ok(())
     }
 
-    /// The metadata of the new quorum.
+    /// Returns the metadata image for the new quorum.
     pub const fn image(&self) -> &MetadataImage {
         &self.rescued.image
     }
 }
 
-/// The metadata log, or one that was set aside if that reaches further: the node has waited in vain for a better copy.
+/// Salvages the current metadata log, or a set-aside damaged log if that reaches a higher offset, which happens
+/// when the node never obtained a better copy.
 fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<Salvaged, MetadataError> {
     let (disk, path) = (&*data_dir.context().disk, data_dir.path());
     let mut longest = salvage::metadata(disk, &repair::log_dir(path))?;
-    // Files that read well may still be too few, or contradict each other.
+    // Files that are individually readable may still be incomplete or contradict each other.
     if longest.damaged.is_none() && recovery::is_damaged(data_dir, now)? {
         longest.damaged = Some(repair::log_dir(path));
     }
@@ -163,7 +168,7 @@ fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<Salvaged, Metadata
 fn partitions_on(data_dir: &DataDir) -> Result<Vec<FoundPartition>, LogError> {
     let mut partitions = Vec::new();
     for found in data_dir.logs()?.into_iter().filter(|found| found.topic != METADATA_TOPIC) {
-        // A broker leaves a directory alone that does not name its topic.
+        // A broker ignores a partition directory that has no topic id.
         let Some(topic_id) = found.topic_id else { continue };
         let dir = data_dir.path().join(dir_name(&found.topic, found.partition));
         let last_epoch = salvage::last_epoch(&*data_dir.context().disk, &dir)?;
@@ -173,7 +178,8 @@ fn partitions_on(data_dir: &DataDir) -> Result<Vec<FoundPartition>, LogError> {
     Ok(partitions)
 }
 
-/// The other voters as the metadata name them. Where damage has taken that, the controllers with which the directory was made.
+/// Returns the other voters according to the metadata. If damage has erased them, returns the controllers with
+/// which the directory was formatted.
 fn other_voters(
     data_dir: &DataDir,
     known: &Salvaged,

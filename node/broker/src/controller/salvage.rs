@@ -1,4 +1,5 @@
-//! Reads what is whole of a stopped node's logs, from their files. Nothing is written, and damage ends the reading without an error.
+//! Reads the intact part of a stopped node's logs directly from their files. Writes nothing, and stops at
+//! damage without returning an error.
 
 use super::{MetadataError, snapshot};
 use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at};
@@ -13,22 +14,22 @@ use highwater_core::time::Timestamp;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The largest segment of the metadata log that is read.
+/// The maximum size of a metadata log segment that is salvaged.
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
 
-/// The metadata as far as one directory has them whole, committed or not.
+/// The intact metadata in one log directory, whether committed or not.
 #[derive(Debug)]
 pub(super) struct Salvaged {
     pub(super) image: MetadataImage,
     pub(super) voters: VoterSet,
     pub(super) last_epoch: LeaderEpoch,
-    /// When the last batch was appended; `None` if only a snapshot was read.
+    /// The timestamp of the last batch; `None` if only a snapshot was read.
     pub(super) changed_at: Option<Timestamp>,
-    /// The file at which the reading ended before the log did.
+    /// The damaged file at which reading stopped before the end of the log, if any.
     pub(super) damaged: Option<PathBuf>,
 }
 
-/// Reads the newest snapshot that is whole, and the batches behind it.
+/// Reads the newest intact snapshot in `dir`, and replays the batches after it.
 pub(super) fn metadata(disk: &dyn Disk, dir: &Path) -> Result<Salvaged, MetadataError> {
     let mut found = Salvaged {
         image: MetadataImage::default(),
@@ -71,7 +72,8 @@ pub(super) fn metadata(disk: &dyn Disk, dir: &Path) -> Result<Salvaged, Metadata
 }
 
 impl Salvaged {
-    /// Takes the batches that continue the image. Answers whether that was all of the segment.
+    /// Replays the segment's batches that continue the image. Returns `false` if it stopped at a gap or at
+    /// damage.
     fn replay_segment(&mut self, bytes: &Bytes) -> Result<bool, MetadataError> {
         let mut position = 0;
         for batch in LogBatch::split(bytes.clone()).map_while(Result::ok) {
@@ -85,7 +87,7 @@ impl Salvaged {
             }
             self.replay_batch(&batch)?;
         }
-        // The log reserves room behind its end for the time when the disk is full.
+        // The log reserves zero-filled space after its end, for use when the disk is full.
         Ok(bytes[position..].iter().all(|byte| *byte == 0))
     }
 
@@ -109,7 +111,7 @@ impl Salvaged {
     }
 }
 
-/// The leader epoch of the last batch in a partition's directory; 0 if it has none.
+/// Returns the leader epoch of the last batch in a partition's directory, or 0 if there is no batch.
 pub(super) fn last_epoch(disk: &dyn Disk, dir: &Path) -> Result<LeaderEpoch, LogError> {
     for (_, path) in segments(disk, dir)?.iter().rev() {
         let failed = |source| LogError::Io { what: "read", path: path.clone(), source };
@@ -128,7 +130,8 @@ pub(super) fn last_epoch(disk: &dyn Disk, dir: &Path) -> Result<LeaderEpoch, Log
     Ok(LeaderEpoch(0))
 }
 
-/// The segments in a directory with their base offsets, oldest first; none if the directory is gone.
+/// Lists the segments in `dir` with their base offsets, oldest first. The list is empty if `dir` does not
+/// exist.
 fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Offset, PathBuf)>, LogError> {
     let entries = match disk.list(dir) {
         Ok(entries) => entries,
@@ -136,6 +139,6 @@ fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Offset, PathBuf)>, LogEr
         Err(source) => return Err(LogError::Io { what: "list", path: dir.to_owned(), source }),
     };
     let base = |name: &str| name.strip_suffix(".log")?.parse().ok().map(Offset);
-    // The names have a fixed width, and are sorted.
+    // The names have a fixed width, and the listing is sorted.
     Ok(entries.iter().filter_map(|entry| Some((base(&entry.name)?, dir.join(&entry.name)))).collect())
 }

@@ -1,8 +1,10 @@
-//! Snapshots of the metadata image: what lets the metadata log begin anew (KIP-630).
+//! Reads and writes snapshots of the metadata image, which allow the start of the metadata log to be deleted
+//! (KIP-630).
 //!
-//! A file `<end>-<epoch>.checkpoint` beside the log's segments, named as Kafka's, made of v2 batches, each under its own
-//! CRC: a control batch with the voters, the image as records, and a control batch that says that this was all.
-//! Written new, synced, renamed, directory synced; one that is being fetched has another name until it was checked.
+//! A snapshot is a file named `<end>-<epoch>.checkpoint`, as in Kafka, next to the log's segments. It consists
+//! of v2 batches, each with its own CRC: a control batch with the voters, the image as records, and a control
+//! batch with the footer. The file is written under a temporary name, synced and renamed, and then the
+//! directory is synced. A snapshot that is being fetched has a different suffix until it has been verified.
 
 use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at, replace_file};
 use bytes::Bytes;
@@ -17,26 +19,26 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const SUFFIX: &str = ".checkpoint";
-/// Of a snapshot that is not whole yet.
+/// The file suffix of a snapshot whose download is incomplete.
 const PART_SUFFIX: &str = ".part";
-/// Records of one batch.
+/// The maximum number of records in one batch of a snapshot.
 const BATCH_RECORDS_MAX: usize = 1000;
-/// The largest file that is loaded.
+/// The maximum size of a snapshot file that is loaded.
 const BYTES_MAX: u64 = 4 << 30;
 
-/// A snapshot as it is loaded.
+/// The decoded contents of a metadata snapshot file.
 #[derive(Debug)]
 pub(super) struct Loaded {
     pub(super) image: MetadataImage,
     pub(super) voters: Option<VoterSet>,
 }
 
-/// Where a snapshot is.
+/// Returns the path of the snapshot `id` in `dir`.
 pub(super) fn path(dir: &Path, id: SnapshotId) -> PathBuf {
     dir.join(format!("{:020}-{:010}{SUFFIX}", id.end.0, id.epoch.0))
 }
 
-/// Where a snapshot gathers while it is fetched.
+/// Returns the path to which the snapshot `id` is written while it is being fetched.
 pub(super) fn part_path(dir: &Path, id: SnapshotId) -> PathBuf {
     dir.join(format!("{:020}-{:010}{PART_SUFFIX}", id.end.0, id.epoch.0))
 }
@@ -46,7 +48,7 @@ fn parse_name(name: &str) -> Option<SnapshotId> {
     Some(SnapshotId { end: Offset(end.parse().ok()?), epoch: LeaderEpoch(epoch.parse().ok()?) })
 }
 
-/// The snapshots in a directory, oldest first.
+/// Lists the snapshots in `dir`, oldest first.
 pub(super) fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<SnapshotId>> {
     let mut found: Vec<SnapshotId> =
         disk.list(dir)?.iter().filter_map(|entry| parse_name(&entry.name)).collect();
@@ -54,7 +56,7 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<SnapshotId>> {
     Ok(found)
 }
 
-/// Removes what is older than `keep_from`, and what was never finished.
+/// Removes the snapshots that are older than `keep_from`.
 pub(super) fn remove_below(disk: &dyn Disk, dir: &Path, keep_from: SnapshotId) -> io::Result<()> {
     for entry in disk.list(dir)? {
         let is_old = parse_name(&entry.name).is_some_and(|id| id < keep_from);
@@ -65,7 +67,7 @@ pub(super) fn remove_below(disk: &dyn Disk, dir: &Path, keep_from: SnapshotId) -
     Ok(())
 }
 
-/// Removes downloads that were never finished: at the start, when none is under way.
+/// Removes incomplete snapshot downloads. Called at startup, when no download is in progress.
 pub(super) fn remove_parts(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     for entry in disk.list(dir)?.iter().filter(|entry| entry.name.ends_with(PART_SUFFIX)) {
         disk.remove(&dir.join(&entry.name))?;
@@ -73,7 +75,7 @@ pub(super) fn remove_parts(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes the image at its offset. Durable when it returns.
+/// Writes a snapshot of `image`, whose offset must be `id.end`. The file is durable when this function returns.
 pub(super) fn write(
     disk: &dyn Disk,
     dir: &Path,
@@ -107,7 +109,7 @@ fn encode(id: SnapshotId, image: &MetadataImage, voters: &VoterSet, now: Timesta
     bytes
 }
 
-/// Reads and checks a snapshot.
+/// Reads and verifies the snapshot file at `path`.
 pub(super) fn read(disk: &dyn Disk, path: &Path, id: SnapshotId) -> io::Result<Loaded> {
     let bytes = Bytes::from(read_all(disk, path, BYTES_MAX)?);
     decode(bytes, id)
@@ -144,7 +146,8 @@ fn decode(bytes: Bytes, id: SnapshotId) -> Result<Loaded, String> {
     }
 }
 
-/// A piece of a snapshot for a follower, and the whole file's size; `None` if there is no such file (any more).
+/// Reads up to `bytes_max` bytes of a snapshot at `position`, for a follower. Returns the file's total size and
+/// the chunk, or `None` if the file no longer exists or cannot be read.
 pub(super) fn read_piece(
     disk: &dyn Disk,
     dir: &Path,
@@ -160,7 +163,7 @@ pub(super) fn read_piece(
     Some((size, piece.into()))
 }
 
-/// Writes a piece of a snapshot that is being fetched; position 0 begins anew.
+/// Writes a chunk of a snapshot that is being fetched. Position 0 restarts the download.
 pub(super) fn write_piece(
     disk: &dyn Disk,
     dir: &Path,
@@ -172,7 +175,7 @@ pub(super) fn write_piece(
     disk.open(&part_path(dir, id), mode)?.write_now(position, piece)
 }
 
-/// Checks a snapshot that was fetched, makes it durable and loads it.
+/// Verifies a fetched snapshot, makes it durable under its final name, and returns its contents.
 pub(super) fn install(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<Loaded> {
     let part = part_path(dir, id);
     let loaded = read(disk, &part, id)?;
@@ -217,7 +220,7 @@ mod tests {
 
         let good = Bytes::from(std::fs::read(path(dir.path(), id)).unwrap());
         for at in (0..good.len()).step_by(997) {
-            assert!(decode(good.slice(..at), id).is_err(), "cut at {at}");
+            assert!(decode(good.slice(..at), id).is_err(), "truncated at {at}");
         }
         let mut bad = good.to_vec();
         let middle = bad.len() / 2;

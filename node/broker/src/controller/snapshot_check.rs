@@ -1,5 +1,8 @@
-//! A snapshot is read only at a start and for a follower, so it may have been damaged on the disk for long. A follower would then
-//! fetch and reject it for ever. The leader therefore checks its snapshot when a download begins, and writes it anew from memory.
+//! Verifies the leader's metadata snapshot when a follower starts to download it, and rewrites it from memory
+//! if it is damaged.
+//!
+//! A snapshot is read only at startup and for followers, so damage can go unnoticed for a long time. Without
+//! this check, a follower would fetch and reject the snapshot forever.
 
 use super::{ControllerCell, snapshot};
 use highwater_core::quorum::SnapshotId;
@@ -7,7 +10,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 impl ControllerCell {
-    /// A follower has begun to download this snapshot. One check runs at a time, however many followers ask.
+    /// Verifies the snapshot `id` on the jobs worker, because a follower has started to download it. Only one
+    /// check runs at a time.
     pub(super) fn check_snapshot(&self, id: SnapshotId) {
         if self.is_checking_snapshot.swap(true, Ordering::AcqRel) {
             return;
@@ -33,7 +37,7 @@ impl ControllerCell {
         }
         let taking = state.cell.taking();
         drop(state);
-        tracing::error!(%error, "the snapshot of the metadata is damaged, and is written anew; check the disk");
+        tracing::error!(%error, "the snapshot of the metadata is damaged, and is being rewritten; check the disk");
         self.take_snapshot(taking);
     }
 }

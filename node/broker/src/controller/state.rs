@@ -1,4 +1,5 @@
-//! What lies behind the quorum's lock: the cell that decides, its files, and what their worker is to do.
+//! The state under the controller cell's lock: the quorum cell, its files, and the pending work for the disk
+//! worker.
 
 use super::files::Files;
 use super::telling::Teller;
@@ -13,25 +14,26 @@ use highwater_core::time::{Alarm, Instant, Now};
 use std::fmt;
 use std::io;
 
-/// The answer to a plan, given once it is committed and carried out, or once it is clear that this node cannot tell.
+/// Delivers a plan's result once its records are committed and applied, or once this node can no longer
+/// determine the outcome.
 pub(super) type Then = Box<dyn FnOnce(Result<Offset, NotController>) + Send>;
-/// The answer to a change of voters.
+/// Delivers the result of adding or removing a voter.
 pub(super) type VoterThen = Box<dyn FnOnce(Result<(), VoterChangeError>) + Send>;
-/// What follows outside the lock.
+/// The effects of a quorum step, which the shell carries out after it releases the lock.
 pub(super) type After = quorum::After<Then, VoterThen>;
 
-/// The quorum's cell with its files.
+/// The quorum cell, its files and its pending disk work, all protected by the `ControllerCell`'s lock.
 pub(super) struct State {
     pub(super) cell: QuorumCell<Then, VoterThen>,
     pub(super) files: Files,
-    /// Whether the machine asked for a flush.
+    /// Whether the quorum machine has requested a flush of the metadata log.
     pub(super) wants_flush: bool,
-    /// What the machine wants stored.
+    /// The vote that the quorum machine has requested to be persisted, until the disk worker takes it.
     pub(super) wants_vote: Option<VoteRecord>,
-    /// See [`VoteState::replica`].
+    /// The replacement directory id to preserve in the vote file; see [`VoteState::replica`].
     replica: Option<DirectoryId>,
     teller: Teller,
-    /// The earliest deadline that is armed.
+    /// Tracks the earliest timer that is armed for the cell.
     pub(super) alarm: Alarm,
 }
 
@@ -54,7 +56,7 @@ impl State {
         }
     }
 
-    /// Takes note of what the worker is to do, and tells the operator what has happened.
+    /// Records the disk work that a step requested and logs its events, then returns the step's output.
     fn noted(&mut self, after: After) -> After {
         self.wants_flush |= after.wants_flush;
         self.wants_vote = after.vote.or(self.wants_vote);
@@ -65,33 +67,36 @@ impl State {
         after
     }
 
-    /// Hands an input to the machine and carries out what follows.
+    /// Passes an input to the quorum machine, and returns the effects to carry out outside the lock.
     pub(super) fn step(&mut self, now: Now, input: Input) -> After {
         let after = self.cell.step(now, &mut self.files, input);
         self.noted(after)
     }
 
-    /// A deadline of the machine has passed.
+    /// Handles the expiry of one of the quorum machine's deadlines.
     pub(super) fn due(&mut self, now: Now) -> After {
         let after = self.cell.due(now, &mut self.files);
         self.noted(after)
     }
 
-    /// Appends what was planned; `then` is told what becomes of it.
+    /// Appends a plan's records. `on_commit` later receives the result.
     pub(super) fn submit(&mut self, now: Now, records: Vec<Record>, then: Then) -> After {
         let after = self.cell.submit(now, &mut self.files, records, then);
         self.noted(after)
     }
 
-    /// Appends what was planned while the node starts: nobody waits.
+    /// Appends a plan's records during startup, without a callback.
     pub(super) fn propose(&mut self, now: Now, records: Vec<Record>) -> After {
         let (_, after) = self.cell.propose(now, &mut self.files, records);
         self.noted(after)
     }
 
-    /// Whether the log is to be flushed now. One that has failed never is again (ST-01), and no flush reaches what waits
-    /// behind an append whose outcome the disk owes; that outcome rings again. The machine asks whenever it is told of a
-    /// flush that did not reach its end, so a worker that went on asking here would never rest, nor end with its node.
+    /// Returns whether the disk worker should flush the log now, and if so clears the request.
+    ///
+    /// A log that has failed is never flushed again (ST-01). While an append is still in flight, no flush can
+    /// cover it; its completion notifies the worker again. The machine requests another flush whenever one
+    /// falls short of the log's end, so without these checks the worker would spin and never stop with its
+    /// node.
     pub(super) fn take_wanted_flush(&mut self) -> bool {
         if self.files.log.poisoned().is_some() {
             self.wants_flush = false;
@@ -99,12 +104,12 @@ impl State {
         self.files.log.pending().is_none() && std::mem::take(&mut self.wants_flush)
     }
 
-    /// A flush is done.
+    /// Reports a completed flush of the metadata log to the quorum machine.
     pub(super) fn flushed(&mut self, now: Now) -> After {
         self.step(now, Input::Flushed { through: self.files.log.flushed_through() })
     }
 
-    /// A peer's machine refuses connections.
+    /// Reports to the quorum that a peer's host refuses connections.
     pub(super) fn link_refused(&mut self, now: Now, peer: BrokerId) -> After {
         let after = self.cell.link_refused(now, &mut self.files, peer);
         self.noted(after)
@@ -115,7 +120,7 @@ impl State {
         self.noted(after)
     }
 
-    /// A snapshot that was fetched is loaded, or cannot be.
+    /// Handles the result of loading a snapshot that was fetched from the leader.
     pub(super) fn installed(
         &mut self,
         now: Now,
@@ -123,14 +128,14 @@ impl State {
         loaded: io::Result<snapshot::Loaded>,
     ) -> After {
         let loaded = loaded.inspect_err(|error| {
-            tracing::warn!(%error, "a fetched snapshot of the metadata is not usable; it is fetched again");
+            tracing::warn!(%error, "a fetched snapshot of the metadata is not usable; fetching it again");
         });
         let loaded = loaded.ok().map(|loaded| (loaded.image, loaded.voters));
         let after = self.cell.installed(now, &mut self.files, id, loaded);
         self.noted(after)
     }
 
-    /// A snapshot was written, or could not be.
+    /// Handles the result of writing a snapshot, and schedules a retry after a failure.
     pub(super) fn snapshot_taken(&mut self, now: Now, id: SnapshotId, result: io::Result<()>) -> After {
         match result {
             Ok(()) => {
@@ -139,18 +144,20 @@ impl State {
             }
             Err(error) => {
                 let again = self.files.snapshots.failed(now.mono);
-                tracing::error!(%error, again_in = ?again, "no snapshot of the metadata was written; the log keeps growing");
+                tracing::error!(%error, again_in = ?again, "failed to write a metadata snapshot; the log keeps growing");
                 After::default()
             }
         }
     }
 
-    /// When time alone makes a snapshot due.
+    /// Returns the time at which a snapshot becomes due without further appends. `None` if there are no new
+    /// committed records or no such time.
     pub(super) fn snapshot_due(&self) -> Option<Instant> {
         self.files.snapshots.due_at().filter(|_| self.cell.has_news())
     }
 
-    /// The snapshot to take now, if enough has gathered behind the last one, or that is old.
+    /// Returns the snapshot to write now, if enough bytes or time have accumulated since the last one, and
+    /// marks it as in progress.
     pub(super) fn begin_snapshot(&mut self, now: Now) -> Option<Taking> {
         if !self.cell.has_news() || !self.files.snapshots.is_due(now.mono) {
             return None;
@@ -159,19 +166,20 @@ impl State {
         Some(self.cell.taking())
     }
 
-    /// Drops the files of what left the log's beginning.
+    /// Deletes the segment files before the metadata log's start offset.
     pub(super) fn remove_doomed(&mut self, now: Now) {
         if let Err(error) = self.files.log.remove_doomed(now.wall) {
-            tracing::warn!(%error, "files of the metadata log's beginning stay");
+            tracing::warn!(%error, "failed to remove obsolete metadata log segments");
         }
     }
 
-    /// What the vote file is to hold.
+    /// Builds the contents of the vote file for `vote`.
     pub(super) fn vote_state(&self, vote: VoteRecord) -> VoteState {
         VoteState { vote, committed: self.cell.controller().image().offset(), replica: self.replica }
     }
 
-    /// The orderly end.
+    /// Closes the log at a clean shutdown and, unless this node is the sole voter, persists the committed
+    /// offset in the vote file.
     pub(super) fn close(&mut self) -> Result<(), LogError> {
         self.files.log.close()?;
         let quorum = self.cell.quorum();
@@ -180,7 +188,7 @@ impl State {
             && let Err(error) =
                 vote_file::write(&*place.disk, &place.data_dir, self.vote_state(quorum.vote()))
         {
-            tracing::warn!(%error, "how far the metadata is committed was not stored; the next start waits to hear it");
+            tracing::warn!(%error, "the committed metadata offset was not stored; the next startup waits to learn it from the leader");
         }
         Ok(())
     }

@@ -1,32 +1,35 @@
-//! What operators hear of the quorum: its events in words, each once.
+//! Logs the quorum's events for operators, without repetitions, and decides which committed records are recent
+//! enough to log.
 
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::quorum::Event;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-/// Tells operators.
+/// Logs quorum events, and suppresses those that repeat.
 #[derive(Debug, Default)]
 pub(super) struct Teller {
-    /// The controller that this node was last said to follow, while it is not lost.
+    /// The leader and epoch that this node was last logged as following. Cleared when the leader is lost.
     followed: Option<(BrokerId, LeaderEpoch)>,
-    /// A refused vote was logged in this election. Candidates ask again and again.
+    /// Whether a rejected vote has been logged in this election. Candidates repeat their requests.
     has_refused: bool,
-    /// It was logged that the controller takes this node for its lost disk. It announces itself to that disk again and again.
+    /// Whether it has been logged that the controller mistakes this node for the replica on its lost disk. The
+    /// controller repeats its announcements to that replica.
     is_mistaken: bool,
-    /// The node of a rival quorum that was logged last.
+    /// The most recently logged node of a rival quorum.
     rival: Option<BrokerId>,
 }
 
 impl Teller {
-    /// Logs an event, if it is news.
+    /// Logs `event` unless it repeats an earlier event.
     pub(super) fn tell(&mut self, event: &Event) {
         if self.is_news(event) {
             log(event);
         }
     }
 
-    /// A controller that has resigned sends an observer away, and whoever has not heard of that sends it back, many times
-    /// a second until another is elected.
+    /// Records `event` and returns whether it is new. Repetitions are frequent: a controller that has resigned
+    /// redirects an observer, and nodes that do not know of the resignation redirect it back, many times a
+    /// second until the next election.
     fn is_news(&mut self, event: &Event) -> bool {
         match event {
             Event::Following { leader, epoch } => {
@@ -46,30 +49,32 @@ impl Teller {
     }
 }
 
-/// How a node has learnt that metadata are committed.
+/// The way in which a node learned that metadata records are committed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CommittedBy {
-    /// It is the active controller.
+    /// This node is the active controller, and committed the records itself.
     ThisController,
-    /// It has just become that, which commits what its predecessors have left.
+    /// This node has just become the active controller, which commits the records that its predecessors left.
     Election,
-    /// It follows another.
+    /// This node follows another controller.
     OtherController,
-    /// It knows no controller.
+    /// This node knows of no controller.
     Nobody,
 }
 
-/// How much of the metadata log is history. A node that starts applies the end of its log once more, and must not tell the
-/// elections in it as if they happened now.
+/// The offset up to which the metadata log is history and is not logged. A starting node applies the end of its
+/// log again, and must not log the elections in it as if they were happening now.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     end: AtomicI64,
-    /// Whether this process has kept up with a controller. Then what it inherits is a moment old, and may be untold.
+    /// Whether this process has been up to date with a controller. If so, the records that it inherits at an
+    /// election are recent, and may not have been logged yet.
     has_kept_up: AtomicBool,
 }
 
 impl Past {
-    /// The log is committed up to `end`. Called under the quorum's lock, before the records are applied.
+    /// Records that the log is committed up to `end`. Called under the quorum's lock, before the records are
+    /// applied.
     pub(super) fn note(&self, end: Offset, by: CommittedBy) {
         let is_history = match by {
             CommittedBy::ThisController => false,
@@ -84,7 +89,8 @@ impl Past {
         }
     }
 
-    /// Whether records that end at this offset are news.
+    /// Whether the records that end at offset `end` are newer than the history boundary, and so should be
+    /// logged.
     pub(super) fn is_news(&self, end: Offset) -> bool {
         end.0 > self.end.load(Ordering::Acquire)
     }
@@ -93,12 +99,12 @@ impl Past {
 fn log(event: &Event) {
     match event {
         Event::LeaderLost { leader, is_dead: true } => {
-            tracing::warn!(leader = leader.id.0, "the controller's process is gone: an election follows");
+            tracing::warn!(leader = leader.id.0, "the controller's process has exited: an election follows");
         }
         Event::LeaderLost { leader, is_dead: false } => {
             tracing::warn!(
                 leader = leader.id.0,
-                "nothing was heard of the controller for too long: an election follows"
+                "the controller has not responded within the timeout: an election follows"
             );
         }
         Event::Campaign { epoch } => {
@@ -118,16 +124,16 @@ fn log(event: &Event) {
             tracing::warn!(epoch = epoch.0, why, "no longer the controller");
         }
         Event::Truncated { from, to } => {
-            tracing::warn!(from = from.0, to = to.0, "cut metadata that the controller never committed");
+            tracing::warn!(from = from.0, to = to.0, "truncated metadata that the controller never committed");
         }
         Event::Voters(voters) => tracing::info!(%voters, "the controllers that vote have changed"),
         Event::ForeignDirectory(replica) => {
-            tracing::warn!(%replica, "a peer takes this node for the one whose disk it replaced: it votes again when it has caught up");
+            tracing::warn!(%replica, "a peer mistakes this node for the replica whose disk it replaced: this node votes again once it has caught up");
         }
         Event::VoteOfLostDisk(candidate) => {
             tracing::warn!(
                 candidate = candidate.id.0,
-                "refused a vote: it belongs to the disk that this node has lost"
+                "refused a vote: the request is addressed to the disk that this node has lost"
             );
         }
         Event::RivalQuorum(node) => {
@@ -147,7 +153,7 @@ fn log(event: &Event) {
         Event::BadRecords(from) => {
             tracing::error!(
                 from = from.id.0,
-                "the controller sent metadata that does not follow on this log; it is fetched again"
+                "the controller sent metadata that does not continue this log; fetching it again"
             );
         }
         Event::FetchingSnapshot(id) => {

@@ -1,4 +1,4 @@
-//! The start of a quorum cell on what is on its disk.
+//! Tests of how the controller starts from the files on its disk.
 
 use super::*;
 use crate::storage::log::LogConfig;
@@ -30,7 +30,7 @@ fn setup(data_dir: &DataDir) -> ControllerSetup<'_> {
 }
 
 fn open(data_dir: &DataDir) -> StartingController {
-    StartingController::open(&setup(data_dir)).expect("the log is sound")
+    StartingController::open(&setup(data_dir)).expect("the log is intact")
 }
 
 fn topic(n: u8) -> Record {
@@ -42,7 +42,8 @@ fn create(starting: &mut StartingController, n: u8) {
     starting.append(NOW, plan).expect("the disk works");
 }
 
-/// As the release before quorums wrote it: batches of epoch 1, no voters, no vote.
+/// Writes a metadata log as the last release without a quorum did: batches of epoch 1, with no voters and no
+/// vote file.
 fn write_log_of_one_broker(data_dir: &DataDir) {
     let topic_id = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
     let id = TopicPartition { topic_id, partition: PartitionIndex(0) };
@@ -172,7 +173,8 @@ fn a_log_that_has_failed_is_flushed_no_more() {
     assert!(state.take_wanted_flush() && !state.wants_flush);
     let job = state.files.log.flush_job(FlushScope::All).expect("something was appended");
     state.files.log.flushed(&job.note, Err(io::Error::other("the device is gone"))).unwrap_err();
-    // A follower asks again whenever it is told of a flush that did not reach its end; its worker must rest all the same.
+    // A follower requests another flush whenever one falls short of the log's end; its worker must still become
+    // idle.
     state.wants_flush = true;
     assert!(!state.take_wanted_flush() && !state.wants_flush);
 }

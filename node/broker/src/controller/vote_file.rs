@@ -1,11 +1,13 @@
-//! `quorum-state`: the replica's epoch and vote, the one promise that must survive every crash.
+//! Reads and writes the file `quorum-state`, which holds the replica's epoch and vote. Both must survive every
+//! crash.
 //!
 //! ```text
 //!  "HWQS" │ version u8 │ postcard of vote, committed, and perhaps replica │ CRC-32C of everything before, big-endian
 //! ```
 //!
-//! Replaced as a whole: write new, sync, rename, sync the directory. A damaged file is reported, never taken for "no
-//! vote yet": a second vote in the same epoch could elect two leaders.
+//! The file is replaced atomically: write a new file, sync it, rename it, and sync the directory. A damaged
+//! file is reported and never treated as "no vote yet", because a second vote in the same epoch could elect two
+//! leaders.
 
 use crate::storage::disk::{Disk, OpenMode, is_full, read_all, replace_file};
 use highwater_core::batch::crc32c;
@@ -14,30 +16,31 @@ use highwater_core::quorum::VoteRecord;
 use std::io;
 use std::path::Path;
 
-/// The file's name in the data directory.
+/// The name of the vote file in the data directory.
 pub(crate) const QUORUM_STATE_FILE: &str = "quorum-state";
 
 const MAGIC: [u8; 4] = *b"HWQS";
 const VERSION: u8 = 0;
 const BYTES_MAX: u64 = 4096;
 
-/// What is stored.
+/// The contents of the vote file, `quorum-state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct VoteState {
     pub(super) vote: VoteRecord,
-    /// Everything below was committed at some time: spares the next start from waiting to hear so.
+    /// An offset below which all metadata records are known to be committed, so that the next startup need not
+    /// wait to learn that from the leader.
     pub(super) committed: Offset,
-    /// The node's directory id in the quorum, if damage has made it another than that of its data directory. Earlier releases
-    /// neither write nor read it.
+    /// The node's directory id in the quorum, if a repair has made it differ from the data directory's id.
+    /// Earlier releases neither write nor read this field.
     pub(super) replica: Option<DirectoryId>,
 }
 
-/// Whether an error of [`read`] says that the file is damaged.
+/// Whether an error from [`read`] means that the vote file is damaged.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
 
-/// Reads it; `None` if there never was one.
+/// Reads the vote file. Returns `None` if it does not exist.
 pub(super) fn read(disk: &dyn Disk, data_dir: &Path) -> io::Result<Option<VoteState>> {
     let path = data_dir.join(QUORUM_STATE_FILE);
     let bytes = match read_all(disk, &path, BYTES_MAX) {
@@ -65,7 +68,7 @@ pub(super) fn read(disk: &dyn Disk, data_dir: &Path) -> io::Result<Option<VoteSt
     }
 }
 
-/// Replaces it. Durable when it returns.
+/// Replaces the vote file. The new contents are durable when this function returns.
 pub(super) fn write(disk: &dyn Disk, data_dir: &Path, state: VoteState) -> io::Result<()> {
     let mut bytes = MAGIC.to_vec();
     bytes.push(VERSION);
@@ -74,7 +77,7 @@ pub(super) fn write(disk: &dyn Disk, data_dir: &Path, state: VoteState) -> io::R
         Some(replica) => postcard::to_extend(&(vote, committed, replica), bytes),
         None => postcard::to_extend(&(vote, committed), bytes),
     };
-    let mut bytes = written.expect("a vote has nothing that postcard cannot write");
+    let mut bytes = written.expect("postcard can encode every vote");
     let crc = crc32c(&bytes);
     bytes.extend_from_slice(&crc.to_be_bytes());
     let path = data_dir.join(QUORUM_STATE_FILE);
@@ -84,8 +87,9 @@ pub(super) fn write(disk: &dyn Disk, data_dir: &Path, state: VoteState) -> io::R
     }
 }
 
-/// For a disk without a free block, where a voter must still elect the controller that deletes topics. A crash meanwhile may
-/// tear the file. The checksum shows that, and the node then gives its vote up until it has caught up.
+/// Overwrites the vote file in place, for a disk without a free block: a voter must still be able to elect the
+/// controller that deletes topics. A crash during the write may tear the file. The checksum detects that, and
+/// the node then gives up its vote until it has caught up.
 fn overwrite(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = disk.open(path, OpenMode::Write)?;
     file.write_now(0, bytes)?;
@@ -120,7 +124,7 @@ mod tests {
             std::fs::write(&path, &bad).unwrap();
             assert!(read(&RealDisk, dir.path()).is_err(), "byte {at}");
             std::fs::write(&path, &good[..at]).unwrap();
-            assert!(read(&RealDisk, dir.path()).is_err(), "cut at {at}");
+            assert!(read(&RealDisk, dir.path()).is_err(), "truncated at {at}");
         }
     }
 }

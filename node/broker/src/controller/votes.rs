@@ -1,4 +1,5 @@
-//! Whether the quorum has all its votes, as far as this node knows. Only then does it survive the stop of another node.
+//! Determines which of the quorum's voters cannot vote at present, as far as this node knows. Stopping another
+//! node is safe only if no vote is missing.
 
 use super::ControllerCell;
 use highwater_core::ids::BrokerId;
@@ -6,17 +7,19 @@ use highwater_core::quorum::{ReplicaKey, ReplicaStatus};
 use highwater_core::sorted::SortedSet;
 use std::time::Duration;
 
-/// How long a voter may go without having had the whole log. One that is well has it several times a second.
+/// The time after which a voter that has not caught up with the log counts as missing. A healthy voter catches
+/// up several times a second.
 const BEHIND_MAX: Duration = Duration::from_secs(2);
 
 impl ControllerCell {
-    /// This node's name in the quorum.
+    /// Returns this node's identity in the quorum, or `None` if the cell's lock is poisoned.
     pub fn replica(&self) -> Option<ReplicaKey> {
         self.cell.lock().ok().map(|state| state.cell.quorum().me())
     }
 
-    /// The nodes that should vote and cannot now. Only the active controller hears every voter; the others know of their own
-    /// vote, of votes that are on their way to a new disk, and of voters whose brokers are fenced.
+    /// Returns the nodes that should be voters but cannot vote now. Only the active controller is in contact
+    /// with every voter. Other nodes know only about their own vote, votes that are being transferred to a new
+    /// disk, and voters whose brokers are fenced.
     pub fn missing_votes(&self) -> SortedSet<BrokerId> {
         let now = self.shell.control_clock().mono();
         let Ok(state) = self.cell.lock() else { return SortedSet::new() };
@@ -32,7 +35,8 @@ impl ControllerCell {
             } else if is_active {
                 voter.caught_up_at.is_none_or(|at| at + BEHIND_MAX < now)
             } else {
-                // A broker that has become a mere controller stays registered, and fenced. But it leaves no replica behind.
+                // A broker that has become a controller-only node stays registered and fenced, but it hosts no
+                // replicas.
                 let holds_replicas = || {
                     let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
                     partitions.any(|partition| partition.replicas.contains(&id))

@@ -1,8 +1,9 @@
-//! Produce (0): batches to partitions.
+//! Handles Produce (0), which appends record batches to partitions.
 //!
-//! Every batch is checked before its partition's lock is taken, and its bytes go to the log as the client sent
-//! them. Requests that were read together are appended together ([`queue`]). Only one that waits
-//! (for replicas, or for the disk under `highwater.acks.durable`) becomes a [`Pending`].
+//! The handler validates each batch before it takes the partition's lock, and the log receives the bytes as the
+//! client sent them. Requests that a connection read together are appended together (see [`queue`]). A request
+//! becomes a [`PendingProduce`] only if it has to wait, either for replicas or, under `highwater.acks.durable`,
+//! for the disk.
 
 mod queue;
 
@@ -34,15 +35,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The one client that may write to internal topics, as in Kafka.
+/// The only client id that may write to internal topics, as in Kafka.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// From this version producers know TRANSACTION_ABORTABLE.
+/// The first Produce version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 11;
-/// From this version the broker adds partitions to transactions (KIP-890).
+/// The first Produce version for which the broker adds the partition to the transaction implicitly (KIP-890).
 const IMPLIED_SINCE: i16 = 12;
 
-/// Checks a produce request, and puts it into its connection's queue.
+/// Validates a Produce request and adds it to its connection's `ProduceQueue`.
 pub(super) fn handle(mut call: Call<'_>, request: &ProduceView) {
     let acks = match request.acks {
         0 | 1 => Acks::Leader,
@@ -58,7 +59,8 @@ pub(super) fn handle(mut call: Call<'_>, request: &ProduceView) {
         return refuse_all(call, request, &BatchRejection::NoTransactions);
     }
     if transaction.is_some() {
-        // Its batches do not wait in the queue, and must not overtake those that do.
+        // The batches of a transactional request bypass the queue, and must not overtake the batches that are
+        // already queued.
         call.conn.state.produces.append();
     }
     let mut open = Open {
@@ -91,7 +93,8 @@ pub(super) fn handle(mut call: Call<'_>, request: &ProduceView) {
     call.broker.counters().bytes_in.fetch_add(bytes as u64, Relaxed);
     pause_for_device(&mut call, bytes as u64);
     let throttle = call.caller.charge(QuotaKind::Produce, bytes as u64);
-    // A throttled answer stops the requests behind it, and a quota of time must count the append.
+    // A throttled response blocks the later requests, and a request-time quota must include the time of the
+    // append.
     let is_limited = !throttle.is_zero() || call.responder.is_timed();
     let deadline = call.deadline(request.timeout_ms);
     let finish = Finish { responder: call.responder, is_silent: request.acks == 0, throttle };
@@ -101,7 +104,7 @@ pub(super) fn handle(mut call: Call<'_>, request: &ProduceView) {
     }
 }
 
-/// Holds the producer back while the device cannot keep up.
+/// Pauses the producer's connection while the storage device cannot keep up with the writes.
 fn pause_for_device(call: &mut Call<'_>, bytes: u64) {
     let worth = call.broker.data_dir().context().writeback.worth(bytes);
     if !worth.is_zero()
@@ -112,24 +115,25 @@ fn pause_for_device(call: &mut Call<'_>, bytes: u64) {
     }
 }
 
-/// A request whose batches are on their way to their partitions.
+/// A Produce request whose batches have not all been submitted to their partitions yet.
 #[derive(Debug)]
 struct Open {
     broker: Access,
     answers: Answers,
-    /// Present once a partition cannot answer at once.
+    /// Collects the results that arrive later. `None` until a partition cannot return its result immediately.
     waiting: Option<Arc<Gathering<Pending>>>,
 }
 
 impl Open {
-    /// What completes the answer of the partition at `index` later.
+    /// Creates the waiter that later delivers the result of the partition at position `index` in the response.
     fn waiter(&mut self, index: usize) -> Waiter {
         let pending = self.waiting.get_or_insert_with(Gathering::new).clone();
         pending.expect_one();
         Waiter::Produced(Box::new(move |result| pending.complete((index, result))))
     }
 
-    /// Takes the answer of the partition at `index`, if it gave one at once.
+    /// Records the result of the partition at position `index` in the response. `None` means that a waiter
+    /// delivers it later.
     fn take(&mut self, index: usize, done: Option<Result<Produced, ProduceError>>) {
         let Some(result) = done else { return };
         if result.is_err() {
@@ -138,7 +142,8 @@ impl Open {
         self.answers.complete(&self.broker, index, result);
     }
 
-    /// Every partition has its batch: answers now, or when the last of them has answered.
+    /// Sends the response now, or when the last pending partition completes or `deadline` passes. Called after
+    /// all batches have been submitted.
     fn close(self, finish: Finish, deadline: Instant) {
         let Self { broker, answers, waiting } = self;
         match waiting {
@@ -151,19 +156,19 @@ impl Open {
     }
 }
 
-/// Why a batch does not reach its partition.
+/// The reason why a produced batch is rejected before it reaches its partition.
 enum BatchRejection {
     Code(ErrorCode),
-    /// There is no room for more records.
+    /// The broker's disk has no space for more records.
     DiskFull,
-    /// The cluster has not turned transactions on.
+    /// Transactions are not enabled in the cluster.
     NoTransactions,
-    /// Only this mirror writes to the topic.
+    /// The topic is the target of this mirror, so clients may not write to it.
     Mirror(MirrorRole),
     Batch(BatchError),
 }
 
-/// Finds the partition and checks the batch, without any lock.
+/// Looks up the partition and validates the batch, without taking the partition's lock.
 fn prepare(
     call: &Call<'_>,
     asked: &InTopic<'_, PartitionProduceData>,
@@ -172,13 +177,15 @@ fn prepare(
     let found = call.partition(Write, asked.topic, asked.partition.index);
     let partition = found.map_err(BatchRejection::Code)?;
     let topic_id = partition.id().topic_id;
-    // Kafka lets its own tools write internal topics. A record of theirs would keep the schema registry from loading.
+    // Kafka lets its admin tools write to internal topics. The schemas topic is excluded, because a record from
+    // such a tool would prevent the schema registry from loading.
     let is_kafkas_tool = || call.caller.name() == ADMIN_CLIENT_ID && topic_id != SCHEMAS_TOPIC_ID;
     if highwater_core::metadata::is_closed(partition.topic(), topic_id) && !is_kafkas_tool() {
         return Err(BatchRejection::Code(ErrorCode::InvalidTopicException));
     }
     let is_full = !partition.has_room();
-    // Every client looks for the new leader after this code. Some give up when they hear of a full disk.
+    // Every client looks for the new leader after NOT_LEADER_OR_FOLLOWER, whereas some give up on a disk-full
+    // error.
     if (is_full && call.broker.hands_over(&partition)) || partition.may_be_replaced() {
         return Err(BatchRejection::Code(ErrorCode::NotLeaderOrFollower));
     }
@@ -196,7 +203,8 @@ fn prepare(
     Ok((partition, batch.map_err(BatchRejection::Batch)?))
 }
 
-/// Answers every partition with one error; without acks the connection ends instead, as Kafka's does.
+/// Rejects every partition of a Produce request with the same error. With acks=0 the broker closes the
+/// connection instead, as Kafka does.
 fn refuse_all(call: Call<'_>, request: &ProduceView, refusal: &BatchRejection) {
     let mut answers = Answers::begin(request, call.broker.id());
     for asked in request.partitions() {
@@ -207,16 +215,17 @@ fn refuse_all(call: Call<'_>, request: &ProduceView, refusal: &BatchRejection) {
     Finish { responder: call.responder, is_silent: request.acks == 0, throttle }.send(answers);
 }
 
-/// What becomes of each partition of a request, in the request's order.
+/// The result for each partition of a Produce request, in request order.
 #[derive(Debug)]
 struct Answers {
-    /// Who answers.
+    /// The id of the responding broker, for error messages.
     broker: BrokerId,
+    /// Each topic of the request, with the number of its consecutive entries in `partitions`.
     topics: Vec<(TopicName, usize)>,
     partitions: Vec<PartitionProduceResponse>,
 }
 
-/// A topic as the request named it, kept beyond the request's frame.
+/// A topic's name or id as given in the request, owned so that it can outlive the request's frame.
 #[derive(Debug)]
 enum TopicName {
     Name(String),
@@ -229,7 +238,7 @@ impl Answers {
         Self { broker, topics, partitions: Vec::new() }
     }
 
-    /// Makes room for a partition's answer; its place.
+    /// Adds an entry for a partition, initially REQUEST_TIMED_OUT, and returns the entry's index.
     fn add(&mut self, asked: &InTopic<'_, PartitionProduceData>) -> usize {
         if self.topics.last().is_none_or(|_| self.topics.len() <= asked.topic_index) {
             let name = match asked.topic {
@@ -257,7 +266,7 @@ impl Answers {
                 answer.error_code = *code;
                 answer.error_message = explanation(*code, self.broker);
             }
-            // The code that Kafka's brokers have for all troubles of a disk. Clients try again.
+            // Kafka's brokers return this code for every disk failure. Clients retry.
             BatchRejection::DiskFull => {
                 answer.error_code = ErrorCode::KafkaStorageError;
                 let broker = self.broker;
@@ -268,7 +277,7 @@ impl Answers {
                 answer.error_code = ErrorCode::TransactionalIdAuthorizationFailed;
                 answer.error_message = Some(transactions::NOT_SERVED.to_owned());
             }
-            // Every client tries again after this code, without asking for metadata.
+            // Every client retries after this code, without refreshing its metadata.
             BatchRejection::Mirror(MirrorRole { is_opening: true, .. }) => {
                 answer.error_code = ErrorCode::NotEnoughReplicas;
                 answer.error_message = Some("the topic is a mirror, and is being promoted".to_owned());
@@ -316,7 +325,7 @@ impl Answers {
     }
 }
 
-/// What a code alone leaves open.
+/// Returns the error message for a Produce error code that does not explain the cause on its own.
 fn explanation(code: ErrorCode, broker: BrokerId) -> Option<String> {
     let text = match code {
         ErrorCode::KafkaStorageError => {
@@ -337,11 +346,12 @@ fn explanation(code: ErrorCode, broker: BrokerId) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// How a request's answer leaves.
+/// Sends the response to a Produce request, applying its `acks` mode and throttle time.
 #[derive(Debug)]
 struct Finish {
     responder: Responder,
-    /// acks=0: no answer. An error can only be told by closing.
+    /// Whether the request has acks=0 and gets no response. The broker can then report an error only by closing
+    /// the connection.
     is_silent: bool,
     throttle: Duration,
 }
@@ -380,8 +390,8 @@ impl Finish {
     }
 }
 
-/// A request some of whose partitions cannot answer yet. What is missing when its time is over keeps
-/// REQUEST_TIMED_OUT, though it may be appended.
+/// A Produce request that waits for the results of some partitions. A partition that has no result at the
+/// deadline reports REQUEST_TIMED_OUT, although its batch may have been appended.
 struct Pending {
     broker: Access,
     finish: Finish,

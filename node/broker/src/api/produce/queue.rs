@@ -1,7 +1,8 @@
-//! The produce requests that one connection has read together. The batches for one partition reach it in one step, and so its log
-//! in one write.
+//! Queues the Produce requests that one connection has read together, so that all batches for one partition
+//! reach the partition in one step and its log in one write.
 //!
-//! The queue is empty whenever the connection's task waits: a request never waits here for the next one.
+//! The queue is empty whenever the connection's task is suspended, so a request never waits here for the next
+//! request.
 
 use super::{Finish, Open};
 use crate::partition::Partition;
@@ -10,14 +11,15 @@ use highwater_core::replica::Acks;
 use highwater_core::time::Instant;
 use std::sync::Arc;
 
-/// With so many bytes the queue is appended at once. A batch that the broker has compressed anew may be far longer than its request.
+/// The number of queued batch bytes at which the queue is appended immediately. A batch that the broker has
+/// recompressed may be far larger than its request.
 const BYTES_MAX: usize = 1 << 20;
-/// The most batches for which a partition's lock is held.
+/// The maximum number of batches appended during one acquisition of a partition's lock.
 const STEP_BATCHES_MAX: usize = 256;
-/// For how many requests and batches an empty queue keeps memory.
+/// The maximum capacity, in requests and in batches, that the queue retains after it has been drained.
 const KEPT_MAX: usize = 8;
 
-/// Requests whose batches are checked and not appended yet.
+/// One connection's Produce requests whose batches have been validated but not yet appended.
 #[derive(Debug, Default)]
 pub(in crate::api) struct ProduceQueue {
     requests: Vec<QueuedRequest>,
@@ -40,7 +42,8 @@ struct QueuedBatch {
     acks: Acks,
 }
 
-/// Where the answer about a batch belongs.
+/// Identifies where a batch's result belongs: the index of the request in the queue, and the index of the
+/// partition in that request's response.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     request: usize,
@@ -48,7 +51,8 @@ struct Place {
 }
 
 impl ProduceQueue {
-    /// Adds a batch of `open`, the request that [`ProduceQueue::push_request`] adds next. `index` is the batch's place in its answer.
+    /// Queues a batch of `produce`, which must be the request that [`ProduceQueue::push_request`] adds next.
+    /// `index` is the position of the batch's result in the response.
     pub(super) fn push_batch(
         &mut self,
         open: &mut Open,
@@ -68,15 +72,16 @@ impl ProduceQueue {
         self.requests.push(QueuedRequest { open, finish, deadline });
     }
 
-    /// Hands all batches to their partitions, and answers the requests that need not wait.
+    /// Submits all queued batches to their partitions, and responds to the requests that need not wait.
     pub(in crate::api) fn append(&mut self) {
         self.append_with(None);
     }
 
-    /// `unfinished` is a request of which only some batches are here yet.
+    /// Drains the queue like [`Self::append`]. `unfinished` is the request that is still being handled, and so
+    /// has queued only some of its batches.
     fn append_with(&mut self, unfinished: Option<&mut Open>) {
         if !self.requests.is_empty() && self.batches.len() > 1 {
-            // The sort is stable, so each partition gets its batches in the order in which they were sent.
+            // The sort is stable, so each partition receives its batches in the order in which they were sent.
             self.batches.sort_by_key(|queued| queued.partition.id());
         }
         hand_over(self.batches.drain(..), Requests { queued: &mut self.requests, unfinished });
@@ -89,7 +94,7 @@ impl ProduceQueue {
     }
 }
 
-/// The requests to which batches belong.
+/// The Produce requests that own the batches being appended, for lookup by `ResultSlot`.
 struct Requests<'a> {
     queued: &'a mut [QueuedRequest],
     unfinished: Option<&'a mut Open>,
@@ -104,7 +109,8 @@ impl Requests<'_> {
     }
 }
 
-/// Gives each partition the batches that follow each other for it, in one step.
+/// Submits each run of consecutive batches for the same partition in one step, of at most [`STEP_BATCHES_MAX`]
+/// batches.
 fn hand_over(batches: impl Iterator<Item = QueuedBatch>, mut requests: Requests<'_>) {
     let mut batches = batches.peekable();
     while let Some(QueuedBatch { place, partition, batch, acks }) = batches.next() {

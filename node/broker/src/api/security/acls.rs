@@ -1,4 +1,4 @@
-//! DescribeAcls (29), CreateAcls (30) and DeleteAcls (31).
+//! Handles DescribeAcls (29), CreateAcls (30) and DeleteAcls (31).
 
 use crate::api::Call;
 use crate::api::authorization::Operation::{Alter, Describe};

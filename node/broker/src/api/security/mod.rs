@@ -1,5 +1,7 @@
-//! Requests about ACLs, users and delegation tokens. This file answers SASL (17, 36) on a listener that has none: after a closed
-//! connection, a client would look for the cause in the network.
+//! Handles requests about ACLs, users and delegation tokens.
+//!
+//! This file responds to SaslHandshake (17) and SaslAuthenticate (36) on a listener without SASL. If the broker
+//! simply closed the connection, the client's user would suspect the network.
 
 pub(super) mod acls;
 pub(super) mod tokens;
@@ -14,15 +16,16 @@ use highwater_protocol::messages::{
 
 const NO_SASL: &str = "this listener has no SASL: connect without it (security.protocol=PLAINTEXT or SSL)";
 
-/// Serves SaslHandshake: there is no mechanism to choose.
+/// Serves SaslHandshake on a listener without SASL: responds with ILLEGAL_SASL_STATE and no mechanisms.
 pub(super) fn handshake(call: Call<'_>, request: &SaslHandshakeRequest) {
     let (client_id, mechanism) = (call.caller.name(), &request.mechanism);
-    tracing::debug!(client_id, mechanism, peer = %call.conn.info.peer, "a client that asks for SASL is refused");
+    tracing::debug!(client_id, mechanism, peer = %call.conn.info.peer, "rejected a SASL handshake on a listener without SASL");
     let error_code = ErrorCode::IllegalSaslState;
     call.responder.send(&SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
 }
 
-/// Serves SaslAuthenticate, with which only a node's own client can name a [`Person`].
+/// Serves SaslAuthenticate on a listener without SASL. Only the node's own client may use it, to act on behalf
+/// of a [`Person`].
 pub(super) fn authenticate(mut call: Call<'_>, request: &SaslAuthenticateRequest) {
     if Person::decode(&request.auth_bytes).is_some_and(|person| call.speak_for(person)) {
         return call.responder.send(&SaslAuthenticateResponse::default());

@@ -1,4 +1,5 @@
-//! CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40) and DescribeDelegationToken (41).
+//! Handles CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40) and
+//! DescribeDelegationToken (41).
 
 use crate::api::Call;
 use crate::api::authorization::Operation::{CreateTokens, Describe, DescribeTokens};
@@ -13,7 +14,8 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ApiKey, ErrorCode, Message, Uuid};
 
-/// Whether a request is about tokens, and comes from nobody or from a token. Only the client's own broker knows that.
+/// Whether this is a delegation token request from a caller that is anonymous or authenticated with a token,
+/// which is not allowed. Only the broker that holds the client's connection can determine that.
 pub(in crate::api) fn is_forbidden(call: &Call<'_>) -> bool {
     use ApiKey::{
         CreateDelegationToken, DescribeDelegationToken, ExpireDelegationToken, RenewDelegationToken,
@@ -125,7 +127,7 @@ fn change<R: Message + Clone + Send + 'static>(
     });
 }
 
-/// Serves DescribeDelegationToken. The answer has the passwords of the tokens.
+/// Serves DescribeDelegationToken. The response contains the tokens' HMACs, which are their passwords.
 pub(in crate::api) fn describe(call: Call<'_>, request: DescribeDelegationTokenRequest) {
     let Some((call, metadata, settings)) = call.tokens() else { return };
     let wanted = request.owners.map(|owners| {

@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials (50) and AlterUserScramCredentials (51).
+//! Handles DescribeUserScramCredentials (50) and AlterUserScramCredentials (51).
 
 use crate::api::Call;
 use crate::api::authorization::Operation::{Alter, Describe};
@@ -11,7 +11,7 @@ use highwater_protocol::messages::{
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
 };
 
-/// Serves DescribeUserScramCredentials. Without names it lists all users.
+/// Serves DescribeUserScramCredentials. Lists all users if the request names none.
 pub(in crate::api) fn describe(call: Call<'_>, request: DescribeUserScramCredentialsRequest) {
     let Some((call, cluster)) = call.cluster(Describe) else { return };
     let image = cluster.metadata().image();

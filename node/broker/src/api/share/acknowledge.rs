@@ -1,4 +1,4 @@
-//! ShareAcknowledge (79): members say what became of their records.
+//! Handles ShareAcknowledge (79), with which share group members acknowledge the records that they acquired.
 
 use super::super::Call;
 use super::response::{Leader, endpoints, leader_of};
@@ -64,7 +64,8 @@ pub(in crate::api) fn acknowledge(mut call: Call<'_>, request: ShareAcknowledgeR
     });
 }
 
-/// Hands the acknowledgements of one partition to its leader here; `then` hears what became of them.
+/// Submits one partition's acknowledgements to its share partition on this broker, and calls `on_result` with
+/// the result.
 pub(super) fn acknowledge_one(
     broker: &Access,
     group_id: &str,
@@ -92,7 +93,7 @@ pub(super) fn acknowledge_one(
     }
 }
 
-/// The answer, as it is put together.
+/// A ShareAcknowledge request that collects the results of its partitions before it responds.
 struct Acknowledged {
     broker: Access,
     listener: Arc<str>,

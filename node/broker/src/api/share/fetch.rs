@@ -1,4 +1,4 @@
-//! ShareFetch (78): members take records, and say what became of others.
+//! Handles ShareFetch (78), with which share group members acquire records and acknowledge earlier ones.
 
 use super::super::Call;
 use super::acknowledge::acknowledge_one;
@@ -12,7 +12,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use std::time::Duration;
 
-/// The acquire mode in which the number of records is a limit (KIP-1206).
+/// The value of `share_acquire_mode` that makes `max_records` a strict limit (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
 
 /// Serves a ShareFetch.
@@ -50,7 +50,7 @@ pub(in crate::api) fn fetch(mut call: Call<'_>, request: ShareFetchRequest) {
         Err(code) => return refuse(call, code, None),
     };
     remember(&mut call, &key);
-    // Who asks for more time does nothing else (KIP-1222).
+    // A request that renews acquisition locks fetches no records (KIP-1222).
     let is_renewal = call.responder.version() >= RENEW_SINCE && request.is_renew_ack;
     let reads = !turn.is_last && !is_renewal;
     let positive = |n: i32| usize::try_from(n).unwrap_or(0);

@@ -1,5 +1,5 @@
-//! Share groups' requests to the leaders of partitions: ShareFetch and ShareAcknowledge (KIP-932). Those to the group's
-//! coordinator are in `api/groups`.
+//! Handles the requests that share group members send to partition leaders: ShareFetch and ShareAcknowledge
+//! (KIP-932). Requests to the group coordinator are handled in `api/groups`.
 
 mod acknowledge;
 mod fetch;
@@ -21,10 +21,12 @@ use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 
-/// From this version on members ask for more time (KIP-1222) and say how strict their limits are (KIP-1206).
+/// The first version of ShareFetch and ShareAcknowledge in which members can renew acquisition locks (KIP-1222)
+/// and choose whether their record limit is strict (KIP-1206).
 const RENEW_SINCE: i16 = 2;
 
-/// Whose session a request belongs to, or why it belongs to none.
+/// Returns the key of the share session that a request belongs to. Fails with an error code and message if
+/// share groups are disabled, an id is missing, or the caller may not read the group.
 fn session_of(
     broker: &Access,
     group_id: Option<String>,
@@ -44,7 +46,8 @@ fn session_of(
     }
 }
 
-/// What members hear while not every broker of the cluster knows share groups.
+/// The error message for share group members until the feature `share.version` is finalized, which requires
+/// every broker to support share groups.
 pub(super) const NOT_FINALIZED: &str =
     "This cluster has no share groups yet: its operator is to set the feature share.version to 1.";
 
@@ -56,7 +59,8 @@ fn partition_of(topic_id: Uuid, index: i32) -> TopicPartition {
     TopicPartition { topic_id: TopicId(topic_id.0), partition: PartitionIndex(index) }
 }
 
-/// What a request says became of records; `None` if it has a word that its version does not know.
+/// Converts a request's acknowledgement batches. Returns `None` if an acknowledge type is unknown, or is a
+/// renewal although `may_renew` is false.
 fn acknowledgements(batches: &[AcknowledgementBatch], may_renew: bool) -> Option<Vec<Acknowledgement>> {
     let kind = |number: &i8| Kind::of(*number).filter(|kind| may_renew || *kind != Kind::Renew);
     let each = batches.iter().map(|batch| {
@@ -74,7 +78,8 @@ fn acknowledgements(batches: &[AcknowledgementBatch], may_renew: bool) -> Option
     each.collect()
 }
 
-/// Remembers by which connection a member speaks, so that its session ends with it.
+/// Records that a share session uses the caller's connection, so that the session ends when the connection
+/// closes.
 fn remember(call: &mut Call<'_>, key: &ShareSessionKey) {
     let sessions = &mut call.conn.state.share_sessions;
     if !sessions.contains(key) {

@@ -1,4 +1,5 @@
-//! The shell around a ShareFetch's cell: its lock, the cells of its partitions, its deadline and its connection.
+//! The shell around a `ShareFetchCell`. It owns the cell's lock and connects the cell to the share partitions,
+//! the deadline timer and the client's connection.
 
 use super::response::{self, Records};
 use crate::api::authorization::Access;
@@ -17,7 +18,8 @@ use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
 use std::sync::{Arc, Weak};
 
-/// A ShareFetch that is not answered yet. Its connection keeps it alive; cells and timers hold it weakly.
+/// A ShareFetch request that awaits its response. Its connection keeps it alive; share partition cells and
+/// timers hold only weak references.
 #[derive(Debug)]
 pub(crate) struct Pending {
     me: Weak<Self>,
@@ -42,7 +44,8 @@ impl Pending {
         })
     }
 
-    /// The answer waits for what became of acknowledgements in this partition.
+    /// Makes the response wait for the result of one partition's acknowledgements. Returns the callback that
+    /// delivers that result.
     pub(super) fn expect_acknowledgement(
         &self,
         at: TopicPartition,
@@ -58,7 +61,8 @@ impl Pending {
         }
     }
 
-    /// Everything was handed in. Whether the answer has left already.
+    /// Starts the fetch after all its acknowledgements have been submitted. Returns `true` if the fetch is
+    /// already finished; otherwise arms its deadline.
     pub(super) fn start(&self, responder: Responder) -> bool {
         self.cell.lock().start(responder);
         self.advance();
@@ -70,7 +74,7 @@ impl Pending {
         is_over
     }
 
-    /// Reads, and answers if that is enough.
+    /// Reads the partitions, and sends the response if the fetch can complete.
     fn advance(&self) {
         let Some((responder, mut answers)) = self.wanted.advance(&mut &*self) else { return };
         let bytes = answers.values().map(|answer| answer.records.size_bytes()).sum();
@@ -91,19 +95,19 @@ impl Pending {
         );
     }
 
-    /// Whether the answer has left, or nobody waits for it.
+    /// Whether the response has been sent or the fetch was cancelled.
     pub(crate) fn is_over(&self) -> bool {
         self.cell.lock().is_over()
     }
 
-    /// Answers with what there is to tell, and takes no records any more: the member waits for the answer to a later request,
-    /// or has ended its session with it.
+    /// Stops acquiring records and responds as soon as the acknowledgement results are known. Called when the
+    /// member waits for the response to a later request, or has ended its session with that request.
     pub(crate) fn hurry(&self) {
         self.cell.lock().hurry();
         self.advance();
     }
 
-    /// Nobody waits any more: the connection is gone.
+    /// Cancels the fetch because its connection has closed.
     pub(crate) fn cancel(&self) {
         self.cell.lock().cancel();
     }
@@ -163,7 +167,7 @@ impl Woken for Pending {
 }
 
 impl Timed for Pending {
-    /// Has waited `max_wait_ms`: answers with what there is.
+    /// Responds with the available records, because `max_wait_ms` has elapsed.
     fn due(&self, _at: Instant) {
         self.advance();
     }

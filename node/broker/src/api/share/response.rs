@@ -1,4 +1,5 @@
-//! What answers to share groups have in common, and ShareFetch's own: heads are encoded, records are pointed at.
+//! Builds the ShareFetch response, and the leader hints that it has in common with the ShareAcknowledge
+//! response. Headers are encoded, while record batches are referenced and not copied.
 
 use crate::api::Responder;
 use crate::api::fetch::{FetchPiece, send_pieces};
@@ -17,11 +18,11 @@ use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The batches that a member gets from one partition.
+/// The record batches that a ShareFetch returns from one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(super) stored: Vec<Stored>,
-    /// Where they are counted if they are sent.
+    /// The traffic counters to which the batches are added if they are sent.
     pub(super) traffic: Option<Arc<Traffic>>,
 }
 
@@ -37,14 +38,15 @@ impl Records {
     }
 }
 
-/// Who leads a partition, as answers name it.
+/// A partition's leader id and leader epoch, as reported in the `current_leader` field of a response.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Leader {
     pub(super) id: i32,
     pub(super) epoch: i32,
 }
 
-/// Whom a client is to ask instead of this broker, where that is why it got an error.
+/// Returns the partition's current leader (-1 if unknown) if `error` is NOT_LEADER_OR_FOLLOWER, and the default
+/// value otherwise.
 pub(super) fn leader_of(image: &MetadataImage, at: TopicPartition, error: ErrorCode) -> Leader {
     if error != ErrorCode::NotLeaderOrFollower {
         return Leader::default();
@@ -56,7 +58,7 @@ pub(super) fn leader_of(image: &MetadataImage, at: TopicPartition, error: ErrorC
     })
 }
 
-/// Where these brokers are for clients of this listener.
+/// Returns the endpoints of the brokers in `leaders` for clients of `listener`, without duplicates.
 pub(super) fn endpoints(
     image: &MetadataImage,
     listener: &str,
@@ -76,7 +78,7 @@ pub(super) fn endpoints(
     leaders.into_iter().filter_map(endpoint).collect()
 }
 
-/// Answers a ShareFetch.
+/// Encodes and sends the response to a ShareFetch.
 pub(super) fn send(
     responder: Responder,
     image: &MetadataImage,

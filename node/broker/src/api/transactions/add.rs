@@ -1,4 +1,5 @@
-//! AddPartitionsToTxn (24) and AddOffsetsToTxn (25): a producer announces where its transaction will write.
+//! Handles AddPartitionsToTxn (24) and AddOffsetsToTxn (25), with which a producer announces the partitions
+//! that its transaction will write to.
 
 use super::{FENCED_SINCE, abortable, ask, code_of, may_exist, producer};
 use crate::api::authorization::Access;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 
 /// The first version of AddPartitionsToTxn that carries many transactions. Kafka's brokers send it (KIP-890).
 const BATCHED_SINCE: i16 = 4;
-/// From this version they know TRANSACTION_ABORTABLE.
+/// The first AddPartitionsToTxn version whose senders understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 5;
 
 /// Serves AddPartitionsToTxn.
@@ -59,7 +60,8 @@ fn find(image: &MetadataImage, topic: &str, index: i32) -> Option<TopicPartition
     image.partition(at).map(|_| at)
 }
 
-/// Adds all partitions of one transaction, or none: one that does not exist, or is forbidden, spoils it for the others.
+/// Adds all requested partitions to one transaction, or none: if a partition is unknown or unauthorized, the
+/// others fail with OPERATION_NOT_ATTEMPTED.
 fn add(
     broker: &Access,
     image: Arc<MetadataImage>,
@@ -109,7 +111,7 @@ fn add(
     }
 }
 
-/// Serves AddOffsetsToTxn: the group's partition of `__consumer_offsets` joins the transaction.
+/// Serves AddOffsetsToTxn, which adds the group's partition of `__consumer_offsets` to the transaction.
 pub(in crate::api) fn add_offsets(call: Call<'_>, request: AddOffsetsToTxnRequest) {
     let (broker, id) = (call.broker.clone(), request.transactional_id);
     if let Err(error_code) = broker

@@ -1,4 +1,5 @@
-//! ListTransactions (66), DescribeTransactions (65) and WriteTxnMarkers (27): what operators do with transactions (KIP-664).
+//! Handles the requests with which operators inspect and abort transactions (KIP-664): ListTransactions (66),
+//! DescribeTransactions (65) and WriteTxnMarkers (27).
 
 use super::filter::send_matching;
 use super::{ask, producer};
@@ -22,7 +23,8 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 
-/// Serves ListTransactions for all partitions that this broker leads. One that loads makes the whole answer retriable.
+/// Serves ListTransactions from all `__transaction_state` partitions that this broker leads. If any of them is
+/// still loading, the response carries a retriable error.
 pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
     let (partitions, broker, responder) =
         (call.broker.coordinators(&TRANSACTIONS), call.broker.clone(), call.responder);
@@ -52,7 +54,7 @@ pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
 
 /// Serves DescribeTransactions.
 pub(in crate::api) fn describe(call: Call<'_>, request: DescribeTransactionsRequest) {
-    // Each id once: an answer may be far longer than its question.
+    // Deduplicate the ids, because a description may be far larger than the id that requests it.
     let (ids, responder) = (SortedSet::from_iter(request.transactional_ids), call.responder);
     let gathering = collect(ids.len(), Vec::new(), |transaction_states| {
         responder.send(&DescribeTransactionsResponse { transaction_states, ..Default::default() });
@@ -72,7 +74,8 @@ pub(in crate::api) fn describe(call: Call<'_>, request: DescribeTransactionsRequ
     }
 }
 
-/// Serves WriteTxnMarkers, with which an operator ends a transaction that no coordinator knows. Ours do not use it.
+/// Serves WriteTxnMarkers, with which an operator ends a hanging transaction that no coordinator knows.
+/// Highwater's coordinators do not send this request.
 pub(in crate::api) fn write_markers(call: Call<'_>, request: WriteTxnMarkersRequest) {
     let gathering = Gathering::new();
     let mut markers: Vec<WritableTxnMarkerResult> = Vec::new();
@@ -102,7 +105,8 @@ pub(in crate::api) fn write_markers(call: Call<'_>, request: WriteTxnMarkersRequ
     );
 }
 
-/// Returns the partition's answer so far, or why it was not asked.
+/// Submits a transaction marker to one partition. Returns `Ok` with the partition's provisional error code
+/// (REQUEST_TIMED_OUT while the write is pending), or `Err` if the marker was rejected before it was submitted.
 fn write_marker(
     call: &Call<'_>,
     asked: &WritableTxnMarker,
@@ -122,7 +126,8 @@ fn write_marker(
     let open_in = partition.inspect(|replica, _| {
         replica.producers().get(producer.id).and_then(|known| known.open_transaction.and(Some(known.epoch)))
     })?;
-    // Where each transaction has its own epoch, a marker in the epoch of the open one is late (KIP-1228).
+    // From transaction version 2 each transaction has its own epoch, so a marker with the open transaction's
+    // epoch is a late one (KIP-1228).
     if asked.transaction_version >= 2 && !guard!(MarkerOnce, open_in != Some(producer.epoch)) {
         return Err(ErrorCode::InvalidProducerEpoch);
     }
@@ -136,7 +141,7 @@ fn write_marker(
             producer_id,
             ?marker,
             client,
-            "a client asks to end an open transaction with a marker of its own"
+            "a client requested to end an open transaction with its own marker"
         );
     }
     let transaction_number = TransactionNumber {
@@ -152,7 +157,7 @@ fn code_of(result: Result<Produced, ProduceError>) -> ErrorCode {
     result.map_or_else(|error| error.code, |_| ErrorCode::None)
 }
 
-/// An answer some of whose markers are not committed yet.
+/// A WriteTxnMarkers response that waits for some of its markers to be committed.
 struct Marking(Responder, WriteTxnMarkersResponse);
 
 impl Answer for Marking {

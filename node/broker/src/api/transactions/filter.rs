@@ -1,4 +1,5 @@
-//! Keeps the transactional ids that match the pattern of a ListTransactions request (KIP-1152), in turns with other patterns.
+//! Filters the transactional ids of a ListTransactions response by the request's pattern (KIP-1152). The
+//! matching runs in time slices, shared with other patterns.
 
 use crate::api::Responder;
 use crate::api::authorization::Access;
@@ -8,7 +9,8 @@ use highwater_core::pattern::Pattern;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{ListTransactionsResponse, ListTransactionsResponseTransactionState};
 
-/// Sends the response without the ids that do not match.
+/// Removes the transactional ids that do not match the pattern `text` in the background, then sends the
+/// response.
 pub(super) fn send_matching(
     broker: Access,
     text: String,
@@ -19,10 +21,12 @@ pub(super) fn send_matching(
     broker.clone().patterns().submit(Filtering { broker, text, pattern: None, unseen, response, responder });
 }
 
+/// A time-sliced task that matches one transactional id per step, and finally sends the ListTransactions
+/// response.
 struct Filtering {
     broker: Access,
     text: String,
-    /// The first step compiles it.
+    /// The compiled form of `text`. `None` until the first step compiles it.
     pattern: Option<Pattern>,
     unseen: std::vec::IntoIter<ListTransactionsResponseTransactionState>,
     response: ListTransactionsResponse,
@@ -55,12 +59,12 @@ impl Steps for Filtering {
             Ok(()) => return self.responder.send(&self.response),
             Err(Unfinished::Busy) => ErrorCode::CoordinatorLoadInProgress,
             Err(Unfinished::TooCostly(time)) => {
-                // The response has no room for a reason.
+                // The response has no field for an error message, so log the reason.
                 if let Some(suppressed) = self.broker.notice_is_due("pattern of transactional ids".to_owned())
                 {
                     tracing::warn!(
                         suppressed,
-                        "a pattern is refused: it takes more than {time:?} to match the transactional ids"
+                        "rejected a pattern: matching the transactional ids takes more than {time:?}"
                     );
                 }
                 ErrorCode::InvalidRegularExpression

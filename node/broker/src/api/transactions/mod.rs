@@ -1,6 +1,8 @@
-//! Transactions: requests to the coordinator of a transactional id, in the cell of its partition of `__transaction_state`.
+//! Handles requests to the coordinator of a transactional id, which runs in the cell of the id's
+//! `__transaction_state` partition.
 //!
-//! This file has InitProducerId (22) and EndTxn (26), and what all requests of transactional producers share.
+//! This file contains InitProducerId (22), EndTxn (26), and the code that all requests of transactional
+//! producers share.
 
 mod add;
 mod admin;
@@ -25,29 +27,31 @@ use highwater_protocol::messages::{
     EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
 };
 
-/// From these versions producers know PRODUCER_FENCED: in InitProducerId, and in the other requests (KIP-588).
+/// The first InitProducerId version whose clients understand PRODUCER_FENCED (KIP-588).
 const INIT_FENCED_SINCE: i16 = 4;
+/// The first version of the other transaction requests whose clients understand PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 2;
-/// From this version the answer to EndTxn has the producer's next epoch (KIP-890).
+/// The first EndTxn version whose response contains the producer's next epoch (KIP-890).
 const NEXT_EPOCH_SINCE: i16 = 5;
 
 const NOBODY: Producer = producer(-1, -1);
 
-/// The error that a transactional producer gets from a cluster at `transaction.version` 0. An authorization error would make
-/// operators look for a missing ACL.
+/// The error that a transactional producer receives from a cluster at `transaction.version` 0. An authorization
+/// error would make operators look for a missing ACL.
 pub(super) const REFUSAL: ErrorCode = ErrorCode::UnsupportedVersion;
 
-/// The error for FindCoordinator in that case. librdkafka retries for ever after any error but one of authorization. With that
-/// error it gives up and shows our message.
+/// Returns the FindCoordinator error for a cluster in which transactions are disabled. librdkafka retries
+/// forever after any error except an authorization error, after which it gives up and shows the broker's
+/// message.
 pub(super) const fn coordinator_refusal(is_librdkafka: bool) -> ErrorCode {
     if is_librdkafka { ErrorCode::ClusterAuthorizationFailed } else { REFUSAL }
 }
 
-/// The message that goes with these errors, in responses that have a field for one.
+/// The error message for a cluster in which transactions are disabled, for responses that have a message field.
 pub(super) const NOT_SERVED: &str = "this cluster has no transactions yet: its operator turns them on with \
      `highwater cluster features upgrade transaction.version=2`";
 
-/// Writes to the log that a transactional producer is refused.
+/// Logs a rate-limited warning that a transactional producer was rejected because transactions are disabled.
 pub(super) fn tell_refusal(broker: &Access, transactional_id: &str) {
     if let Some(suppressed) = broker.notice_is_due(format!("transactional.id {transactional_id}")) {
         tracing::warn!(transactional_id, suppressed, "a transactional producer is refused: {NOT_SERVED}");
@@ -58,7 +62,8 @@ pub(super) const fn producer(id: i64, epoch: i16) -> Producer {
     Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
-/// The transaction in which a request writes. The partition's cell asks the coordinator, so the request passes that door here.
+/// Authorizes a write to the transactional id and returns the context for a transactional append. The check
+/// happens here because the partition's cell later contacts the coordinator on the request's behalf.
 pub(super) fn named<'a>(
     call: &Call<'_>,
     id: &'a str,
@@ -68,7 +73,8 @@ pub(super) fn named<'a>(
     Ok(InTransaction { id, is_implied: call.responder.version() >= implied_since })
 }
 
-/// Refuses an id for good if no coordinator can have given it to a producer.
+/// Returns a non-retriable error if no coordinator can have registered the transactional id: the id is empty,
+/// or transactions are disabled and their topic does not exist.
 pub(super) fn may_exist(broker: &Access, id: &str) -> Result<(), ErrorCode> {
     match () {
         () if id.is_empty() => Err(ErrorCode::InvalidRequest),
@@ -77,12 +83,13 @@ pub(super) fn may_exist(broker: &Access, id: &str) -> Result<(), ErrorCode> {
     }
 }
 
-/// An error as a client takes it that may not know TRANSACTION_ABORTABLE.
+/// Maps TRANSACTION_ABORTABLE to INVALID_TXN_STATE for a client that does not support the former.
 pub(super) fn abortable(error: ErrorCode, is_known: bool) -> ErrorCode {
     if error == ErrorCode::TransactionAbortable && !is_known { ErrorCode::InvalidTxnState } else { error }
 }
 
-/// The code of an answer as a client takes it that may not know PRODUCER_FENCED.
+/// Returns the error code of a coordinator's reply. Maps PRODUCER_FENCED to INVALID_PRODUCER_EPOCH for a client
+/// that does not support the former.
 fn code_of<T>(answer: Result<T, ErrorCode>, knows_fenced: bool) -> ErrorCode {
     match answer {
         Ok(_) => ErrorCode::None,
@@ -91,6 +98,8 @@ fn code_of<T>(answer: Result<T, ErrorCode>, knows_fenced: bool) -> ErrorCode {
     }
 }
 
+/// Authorizes `operation` on the transactional id and sends `request` to the id's coordinator on this broker.
+/// Calls `on_reply` with the reply or the rejection.
 fn ask<Q: Question>(
     broker: &Access,
     operation: Operation,
@@ -107,7 +116,8 @@ fn ask<Q: Question>(
     }
 }
 
-/// Asks for a producer's next epoch, and once more with an unused producer id if the coordinator needs one.
+/// Requests a producer's next epoch from the transaction coordinator. Repeats the request with an unused
+/// producer id if the coordinator needs one.
 fn ask_for_epoch<Q: Question<Answer = Result<Producer, ErrorCode>>>(
     broker: &Access,
     id: &str,
@@ -156,7 +166,8 @@ pub(super) fn init(call: Call<'_>, id: &str, request: &InitProducerIdRequest) {
     ask_for_epoch(call.broker, id, move |id, unused| Init(id, applicant.clone(), unused), answer);
 }
 
-/// Serves EndTxn. It is answered when the decision is committed; the markers may follow.
+/// Serves EndTxn. The broker responds when the decision is committed to the transaction log; the markers may be
+/// written later.
 pub(super) fn end(call: Call<'_>, request: &EndTxnRequest) {
     let responder = call.responder;
     let outcome = TransactionResult {

@@ -1,3 +1,5 @@
+//! Tests of the listener access table and of the peer listener's requirements.
+
 use super::super::{Loader, NodeConfig};
 use super::*;
 use proptest::prelude::*;
@@ -12,11 +14,11 @@ const ACCOUNT: &str =
     "sasl.enabled.mechanisms=PLAIN\nsasl.jaas.config=M required username=node password=pw user_ada=a;\n";
 
 fn load(settings: &str) -> NodeConfig {
-    let loader = Loader::new().properties(settings, Path::new("f")).expect("the syntax is right");
+    let loader = Loader::new().properties(settings, Path::new("f")).expect("the syntax is valid");
     loader.finish().unwrap_or_else(|error| panic!("{error}, for:\n{settings}"))
 }
 
-/// A combination of the settings that open and close doors.
+/// A randomly generated combination of the settings that control access to a node's ports.
 #[derive(Clone, Debug)]
 struct Drawn {
     roles: &'static str,
@@ -73,7 +75,8 @@ impl Drawn {
 proptest! {
     #![proptest_config(Config { cases: 400, rng_seed: RngSeed::Fixed(42), failure_persistence: None, ..Config::default() })]
 
-    /// The ports are judged by the locks that they get, and not by what their rows say.
+    /// The expected result is derived from the requirements that the ports enforce, not from their rows in the
+    /// table.
     #[test]
     fn where_clients_need_a_login_no_port_gives_a_stranger_more_without_a_warning(drawn in drawn()) {
         let config = load(&drawn.settings());
@@ -107,12 +110,12 @@ proptest! {
         if open.is_empty() && nodes.of_controllers.is_none() {
             prop_assert!(warnings.is_empty(), "all is closed: {warnings:?}");
         }
-        // Only our own two settings open what Kafka's settings close.
+        // Only Highwater's two peer settings can open a peer listener that Kafka's settings secure.
         let kafka_closes = drawn.controller != "PLAINTEXT" || drawn.inside != "PLAINTEXT";
         if kafka_closes && drawn.peer_tls.is_none() && drawn.peer_login.is_none() {
             prop_assert!(!nodes_are_open);
         }
-        // The page of a controller is no way around its port.
+        // A controller's web UI must not bypass the security of its peer listener.
         prop_assert!(!(listeners.is_empty() && !nodes_are_open && page_is_open));
     }
 }
