@@ -1,4 +1,5 @@
-//! A node's replicas as they follow committed metadata, with what the operator is told of it.
+//! Applies one committed metadata update to the local replicas, and logs a summary of the changes for the
+//! operator.
 
 use super::LocalReplicas;
 use crate::partition::Opened;
@@ -10,18 +11,19 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::tier::Pointer;
 use std::sync::Arc;
 
-/// The replicas while they follow an image.
+/// Applies the changes between two metadata images to the local replicas, and collects a summary for the node's
+/// log.
 #[derive(Debug)]
 pub(crate) struct Following<'a> {
     replicas: &'a LocalReplicas,
-    /// The image that they followed so far.
+    /// The metadata image that the replicas reflected before this update.
     before: &'a MetadataImage,
     image: &'a MetadataImage,
-    /// The settings of the topic that was opened last: one for all its partitions.
+    /// The configuration of the most recently opened topic, cached so that all its partitions share it.
     config: Option<(TopicId, Arc<TopicConfig>)>,
     pub(crate) opened: OpenedSum,
     roles: RolesSum,
-    /// Replicas that are on other brokers now.
+    /// The partitions whose local replica was removed because it was reassigned to other brokers.
     elsewhere: Listing,
 }
 
@@ -57,7 +59,7 @@ impl<'a> Following<'a> {
         }
     }
 
-    /// Tells the operator, once for many partitions.
+    /// Logs the role changes and removed replicas, with one line for many partitions.
     pub(crate) fn tell(&self) {
         self.roles.tell();
         self.replicas.tell_removed(&self.elsewhere, "their replicas are elsewhere now");
@@ -100,12 +102,13 @@ impl Replicas for Following<'_> {
             }
             Some(_) => {}
         }
-        // A broken cell stays offline whatever the controller says.
+        // Ignore the error: a cell that has panicked stays offline whatever role the controller assigns.
         let _ = partition.take_role(self.replicas.view.id(), state, self.image);
     }
 }
 
-/// What opening many partitions took.
+/// Totals of the recovery work done while opening logs: bytes read, replayed and truncated, and indexes
+/// rebuilt.
 #[derive(Debug, Default)]
 pub(crate) struct OpenedSum {
     pub(crate) bytes_read: u64,
@@ -123,7 +126,7 @@ impl OpenedSum {
     }
 }
 
-/// What a change of the metadata makes of the partitions here, for one line to the operator.
+/// Counts the local partitions by the role that a metadata update gave them, for a summary in the node's log.
 #[derive(Debug, Default)]
 struct RolesSum {
     leads: usize,
@@ -148,7 +151,7 @@ impl RolesSum {
             tracing::info!("now following broker {leader} in {}", many(*partitions));
         }
         if self.waits > 0 {
-            tracing::warn!("nobody leads {} here: they can be neither written nor read", many(self.waits));
+            tracing::warn!("no leader for {} on this broker: reads and writes are unavailable", many(self.waits));
         }
     }
 }

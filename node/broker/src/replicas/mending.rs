@@ -1,14 +1,17 @@
-//! Corrupt logs and the replicas that take their place.
+//! Repairs a corrupt log by replacing it with an empty replica that fetches from the leader.
 //!
-//! A corrupt log is one of whose records the device holds something else than was written; found when it is opened, or
-//! later by whoever reads those records first.
-//! The controller is told, and takes the replica out of ISR and ELR if another complete one is left. Once that is
-//! committed nobody counts on this log any more: its directory is set aside under another name, never removed, and an
-//! empty replica fetches from its leader. Only then the controller hears that the replica may join the ISR again.
+//! A log is corrupt if the device returns other bytes than were written. Corruption is detected when the log is
+//! opened, or when the affected records are first read. The repair then has these steps:
 //!
-//! A log whose writes or syncs fail is not mended here: then it is the device that is wrong, and a copy would lie on the
-//! same. Its replica stays out of the ISR until the process starts anew, as a failed log directory of Kafka's does. A log
-//! that only lacked room is [opened again](super::reopening).
+//! 1. The broker reports the failure. The controller removes the replica from the ISR and ELR if another
+//!    complete replica remains.
+//! 2. Once that is committed, the partition no longer depends on this log. The broker renames its directory,
+//!    which it never deletes, and opens an empty replica that fetches from the leader.
+//! 3. Only then does the broker report to the controller that the replica may rejoin the ISR.
+//!
+//! A log whose writes or syncs fail is not repaired, because the device is faulty and a new copy would be on
+//! the same device. Its replica stays out of the ISR until the process restarts, as with a failed log directory
+//! in Kafka. A log that only ran out of disk space is [reopened](super::reopening).
 
 use super::LocalReplicas;
 use super::following::{Following, OpenedSum};
@@ -18,7 +21,7 @@ use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Replicas, Topic};
 
 impl LocalReplicas {
-    /// Makes those corrupt replicas anew that nobody counts on any more.
+    /// Recreates each corrupt replica that has left the ISR and ELR and has a leader to fetch from.
     pub(super) fn mend(&self, image: &MetadataImage) {
         for id in self.view.partition_table().corrupt() {
             let leader = image.mends_from(id, self.view.id()).filter(|_| self.membership.is_known(image));
@@ -28,6 +31,8 @@ impl LocalReplicas {
         }
     }
 
+    /// Renames the directory of a corrupt log and opens an empty replica in its place. If the rename fails, the
+    /// replica stays offline.
     fn make_anew(&self, image: &MetadataImage, id: TopicPartition, leader: BrokerId) {
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
         let partition = id.partition.0;
@@ -56,7 +61,7 @@ impl LocalReplicas {
                     partition,
                     %error,
                     "a corrupt log is not set aside: its replica stays offline; look into the disk, remove what was set \
-                     aside before, and start the node again"
+                     aside earlier, and restart the node"
                 );
                 let why = error.to_string().into();
                 return self.view.partition_table().insert(&topic.name, id, Entry::Offline(why));
@@ -66,14 +71,16 @@ impl LocalReplicas {
         self.open_again(image, topic, id);
     }
 
-    /// Opens a replica in place of one that has failed, and gives it its role. Whether it is open.
+    /// Opens a replica in place of a failed one and gives it its role. Returns whether the replica is now
+    /// online.
     pub(super) fn open_again(&self, image: &MetadataImage, topic: &Topic, id: TopicPartition) -> bool {
         let config = self.view.topic_config(image, topic.id);
         self.open_replica(topic, id, &config, &mut OpenedSum::default());
         if self.view.partition_table().get(id).is_none() {
             return false;
         }
-        // Before the role: from then on the log may fail once more, and that is to be the last word.
+        // Report the repair before applying the role. With a role the log can fail again, and that failure must
+        // be reported last.
         self.membership.log_mended(id);
         if let Some(state) = image.partition(id) {
             let nothing = MetadataImage::default();

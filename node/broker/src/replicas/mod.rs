@@ -1,4 +1,4 @@
-//! The replicas of a broker as they follow the metadata: opened, configured and deleted as records are committed.
+//! The broker's local replicas, which are opened, configured and deleted as metadata records are committed.
 
 mod following;
 mod mending;
@@ -27,7 +27,7 @@ use reopening::Reopened;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The replicas of this broker. See the [module](self).
+/// Manages the replicas that this broker hosts. See the [module](self).
 #[derive(Debug)]
 pub(crate) struct LocalReplicas {
     shell: Arc<Shell>,
@@ -36,13 +36,13 @@ pub(crate) struct LocalReplicas {
     checkpoints: Checkpoints,
     membership: Arc<Membership>,
     replication: Arc<Replication>,
-    /// The metadata have told what is here, and it is open.
+    /// Whether the logs that the metadata assigns to this broker have been opened and recovered.
     are_open: AtomicBool,
     reopened: Mutex<Reopened>,
 }
 
 impl LocalReplicas {
-    /// None is open yet.
+    /// Creates the set without opening any log; see [`LocalReplicas::start`].
     pub(crate) fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
@@ -64,7 +64,8 @@ impl LocalReplicas {
         }
     }
 
-    /// Opens what is here, unless this process is newer than the metadata: then they are waited for.
+    /// Opens the local logs if the metadata already contains this process's registration. Otherwise
+    /// [`LocalReplicas::apply_metadata`] opens them once the metadata has caught up.
     pub(crate) fn start(&self) -> Result<(), LogError> {
         match self.membership.is_member() {
             true if self.membership.is_known(&self.view.image()) => self.open_all(),
@@ -73,8 +74,9 @@ impl LocalReplicas {
         }
     }
 
-    /// A node that is no broker opens no logs. What it left here when it was one is nothing to sweep away, and after an
-    /// unclean stop nothing to call clean: it is to be recovered once it is a broker again.
+    /// Starts a node without the broker role, which opens no logs. Logs from its time as a broker are not
+    /// deleted as strays. After an unclean shutdown they are not marked as recovered either, so that recovery
+    /// runs when the node is a broker again.
     fn leave_alone(&self) -> Result<(), LogError> {
         let is_log = |found: &FoundLog| found.topic != METADATA_TOPIC;
         if self.data_dir.last_run().was_clean || !self.data_dir.logs()?.iter().any(is_log) {
@@ -83,18 +85,20 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Whether the logs are open: not before the metadata are as new as this process.
+    /// Whether the logs are open. A broker opens them only after the metadata contains this process's
+    /// registration.
     pub(crate) fn are_open(&self) -> bool {
         self.are_open.load(Ordering::Acquire)
     }
 
-    /// Every log that is here was recovered.
+    /// Records that every local log has been recovered.
     fn are_open_now(&self) {
         self.data_dir.recovery_points().logs_are_recovered();
         self.are_open.store(true, Ordering::Release);
     }
 
-    /// Follows committed metadata from one image to the next.
+    /// Applies committed metadata `changes`, which lead from the image `previous` to `image`, to the local
+    /// replicas.
     pub(crate) fn follow(
         &self,
         before: &MetadataImage,
@@ -102,7 +106,7 @@ impl LocalReplicas {
         changes: &Changes,
     ) -> Result<(), LogError> {
         if !self.membership.is_member() {
-            // It holds no partitions.
+            // A node without the broker role hosts no partitions.
         } else if self.are_open() {
             let mut following = Following::new(self, before, image);
             changes.follow(image, self.view.id(), &mut following);
@@ -117,7 +121,8 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Opens everything that the image says this broker holds, and sweeps away what it does not know.
+    /// Deletes stray logs, then opens every replica that the current image assigns to this broker and gives it
+    /// its role.
     fn open_all(&self) -> Result<(), LogError> {
         let image = self.view.image();
         let begun = self.shell.clock.mono();
@@ -153,7 +158,8 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Directories whose topic is gone or has its replicas elsewhere. One that cannot go keeps nobody from starting.
+    /// Deletes the log directories whose topic was deleted or whose replica was reassigned to other brokers. A
+    /// failed deletion is logged and does not prevent startup.
     fn sweep(&self, image: &MetadataImage) -> Result<(), LogError> {
         let (mut elsewhere, mut gone) = (Listing::default(), Listing::default());
         for found in self.data_dir.logs()? {
@@ -176,13 +182,15 @@ impl LocalReplicas {
         }
         for (strays, why) in [(elsewhere, "replicas were moved elsewhere"), (gone, "topics were deleted")] {
             if !strays.is_empty() {
-                tracing::warn!("removing stray logs of {strays}: their {why} while this node was away");
+                tracing::warn!("removing stray logs of {strays}: their {why} while this node was offline");
             }
         }
         Ok(())
     }
 
-    /// Whether a directory belongs here although its identity says otherwise, because that is damaged.
+    /// Repairs the stored topic id of a log directory if it is damaged and the image assigns that partition to
+    /// this broker. Returns `true` if the directory must be kept, although its topic id did not match the
+    /// image.
     fn mends_identity(&self, image: &MetadataImage, found: &FoundLog) -> bool {
         let Some(topic) = image.topic(&found.topic) else { return false };
         let id = TopicPartition { topic_id: topic.id, partition: found.partition };
@@ -191,13 +199,14 @@ impl LocalReplicas {
             return false;
         }
         self.data_dir.mend_identity(&topic.name, id).unwrap_or_else(|error| {
-            // In doubt it stays. Opening it fails, and says why.
+            // Keep the directory if the check fails. Opening the log will then fail and report the reason.
             tracing::error!(topic = %topic.name, partition = id.partition.0, %error, "a log's topic id cannot be checked");
             true
         })
     }
 
-    /// Opens a replica's log, or makes it. The controller is told if that fails.
+    /// Opens or creates a replica's log and adds it to the partition table. If that fails, the replica is added
+    /// as offline or corrupt, and the failure is reported to the controller.
     fn open_replica(
         &self,
         topic: &Topic,
@@ -253,7 +262,7 @@ impl LocalReplicas {
                         partition = id.partition.0,
                         "no other replica is complete. To give up the damaged end of this log and serve the rest, stop the node, \
                          remove the file recovery-points from its data directory, and start it. A backup in an object store \
-                         then brings back what it has. New records reuse the other offsets"
+                         then restores the records that it contains. New records reuse the other offsets"
                     );
                 }
                 let why = error.to_string().into();
@@ -275,18 +284,19 @@ impl LocalReplicas {
         }
     }
 
-    /// Tells the operator what the last copy of a partition has lost.
+    /// Logs and counts the data that was lost when the last copy of a partition was opened despite corruption.
     fn tell_lost(&self, opened: &Opened, error: &OpenError) {
         opened.report.lost.iter().for_each(|damage| opened.partition.tell_damage(damage, false));
         if opened.report.lost.is_empty() {
-            // Its end is gone, and has left no damaged stretch to count.
+            // The log's tail is missing, so there is no damaged range that would have been counted above.
             self.shell.integrity.damages.fetch_add(1, Ordering::Relaxed);
         }
         let (topic, partition) = (opened.partition.topic(), opened.partition.id().partition.0);
-        tracing::warn!(%topic, partition, %error, "a corrupt log is served without what is lost: there is no other copy");
+        tracing::warn!(%topic, partition, %error, "a corrupt log is served without its lost records: there is no other copy");
     }
 
-    /// Whether no other replica has all records of a partition, so that what is left of a corrupt log here is to be served.
+    /// Whether no other broker is in the partition's ISR or ELR. In that case this broker serves the intact
+    /// part of a corrupt log.
     fn has_last_copy(&self, id: TopicPartition) -> bool {
         let (image, here) = (self.view.image(), self.view.id());
         let complete =
@@ -294,20 +304,21 @@ impl LocalReplicas {
         image.partition(id).is_some_and(complete)
     }
 
-    /// Brokers were fenced, let in, or are about to stop: leaders propose none but the active for an ISR.
+    /// Passes the inactive replicas to each partition that this broker leads, after brokers were fenced, were
+    /// unfenced or started to shut down. Leaders propose only active brokers for the ISR.
     fn tell_inactive(&self, image: &MetadataImage) {
         for partition in self.view.partition_table().all() {
             if let Some(state) = image.partition(partition.id())
                 && state.leader == Some(self.view.id())
                 && state.replicas.len() > 1
             {
-                // A broken cell leads nothing.
+                // Ignore the error: a cell that has panicked no longer acts as leader.
                 let _ = partition.inactive(image.inactive_replicas(partition.id(), state));
             }
         }
     }
 
-    /// A topic has other settings.
+    /// Applies a topic's changed configuration to its local replicas.
     pub(crate) fn configure_topic(&self, image: &MetadataImage, id: TopicId) {
         if image.topic_by_id(id).is_none() {
             return;
@@ -339,25 +350,26 @@ impl LocalReplicas {
     fn tell_removed(&self, partitions: &Listing, why: &str) {
         if !partitions.is_empty() {
             let delay_ms = self.view.broker_config().log_delete_delay_ms;
-            tracing::info!("the logs of {partitions} go in {delay_ms} ms: {why}");
+            tracing::info!("the logs of {partitions} will be deleted in {delay_ms} ms: {why}");
         }
     }
 
-    /// Ends a replica and moves its files out of the way.
+    /// Stops a replica and schedules the deletion of its log directory.
     fn remove_replica(&self, topic: &str, id: TopicPartition, entry: Entry) {
         if let Entry::Online(partition) | Entry::Corrupt(_, Some(partition)) = entry {
             partition.remove();
             match partition.with_log(|log| self.data_dir.delete_log(log)) {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::error!(topic, %error, "the log's directory stays"),
-                Err(broken) => tracing::error!(topic, error = %broken, "the log's directory stays"),
+                Ok(Err(error)) => tracing::error!(topic, %error, "failed to delete the log directory"),
+                Err(broken) => tracing::error!(topic, error = %broken, "failed to delete the log directory"),
             }
         }
         self.checkpoints.forget(id);
         self.membership.replica_removed(id);
     }
 
-    /// Committed offsets of a deleted topic must not meet a new one of its name (OF-06).
+    /// Notifies the local group and share coordinators of deleted topics, so that their committed offsets never
+    /// apply to a new topic with the same name (OF-06).
     fn forget_offsets(&self, deleted: &[DeletedTopic]) {
         let image = self.view.image();
         let partitions =
@@ -372,18 +384,18 @@ impl LocalReplicas {
         }
     }
 
-    /// Flushes and closes every log. An error leaves the directory marked as not cleanly closed.
+    /// Flushes and closes every log. After an error the data directory stays marked as not cleanly closed.
     pub(crate) fn close(&self) -> Result<(), LogError> {
         let first_error = Mutex::new(None);
         let partitions = self.view.partition_table().all();
         self.checkpoints.put(partitions.iter());
-        // Each flush waits for the device; side by side they share its commits.
+        // Each flush blocks on the device. Concurrent flushes share the device's commits.
         self.shell.workers.for_each(&partitions, |partition| {
             let closed = partition.with_log(crate::storage::log::Log::close);
             let closed =
                 closed.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }));
             if let Err(error) = closed {
-                tracing::error!(topic = %partition.topic(), partition = partition.id().partition.0, %error, "a log was not closed in order");
+                tracing::error!(topic = %partition.topic(), partition = partition.id().partition.0, %error, "failed to close a log cleanly");
                 first_error.lock().get_or_insert(error);
             }
         });

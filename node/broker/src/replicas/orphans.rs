@@ -1,8 +1,12 @@
-//! Logs about which the metadata of a recovered quorum are wrong.
+//! Protects local logs when the metadata of a recovered quorum is out of date.
 //!
-//! The survivor of a lost quorum may have missed the last topics, partitions and moves. A broker that knew of them has their
-//! records, which nobody has ordered to be deleted. So it keeps these logs for the operator, where it would remove strays. And
-//! it may have given up a replica that these metadata still count on.
+//! The surviving voter of a lost quorum may have missed the latest topics, partitions and reassignments. This
+//! has two consequences:
+//!
+//! - A broker may store records of partitions that the recovered metadata does not assign to it. Their deletion
+//!   was never requested, so the broker retains these orphan logs for the operator instead of deleting them as
+//!   strays.
+//! - A broker may already have deleted a replica that the recovered metadata still considers complete.
 
 use super::LocalReplicas;
 use crate::partition_table::Entry;
@@ -13,9 +17,11 @@ use std::io;
 use std::path::PathBuf;
 
 impl LocalReplicas {
-    /// Compares the logs here with the first image of a recovered quorum, before the broker acts on it.
+    /// Reconciles the local logs with the first image of a recovered quorum. Must run before the broker acts on
+    /// that image.
     pub(crate) fn meet_recovery(&self, image: &MetadataImage) -> Result<(), LogError> {
-        // A new disk has given nothing up, and its registration says that it has nothing.
+        // Skip this for a new disk: it has deleted no replica, and its registration already reports that it is
+        // empty.
         let directory_id = self.data_dir.directory_id().0;
         if image.broker(self.view.id()).is_some_and(|own| own.directory_id == directory_id) {
             self.mark_given_up(image)?;
@@ -23,8 +29,11 @@ impl LocalReplicas {
         self.keep_orphans(image)
     }
 
-    /// An empty log in place of one that was moved away would lead, and the complete replicas would follow it. With a recovery
-    /// point that claims a record, it counts as damaged instead: it leads only if no other replica is complete.
+    /// Marks each replica as damaged that is in the ELR but has no log directory, by giving it a recovery point
+    /// at offset 1.
+    ///
+    /// Otherwise an empty log could replace one that was reassigned, become leader, and make the complete
+    /// replicas follow it. A damaged replica leads only if no other replica is complete.
     fn mark_given_up(&self, image: &MetadataImage) -> Result<(), LogError> {
         let (here, disk) = (self.view.id(), &self.data_dir.context().disk);
         for topic in image.topics() {
@@ -45,7 +54,7 @@ impl LocalReplicas {
         self.data_dir.recovery_points().write()
     }
 
-    /// Sets aside each log that has no place in `image`.
+    /// Sets aside, without deleting it, each log that `image` does not assign to this broker.
     fn keep_orphans(&self, image: &MetadataImage) -> Result<(), LogError> {
         for found in self.data_dir.logs()?.into_iter().filter(|found| found.topic != METADATA_TOPIC) {
             let Some(topic_id) = found.topic_id else { continue };
@@ -64,6 +73,7 @@ impl LocalReplicas {
         Ok(())
     }
 
+    /// Stops an orphan replica and renames its directory. Returns the new path.
     fn set_orphan_aside(&self, topic: &str, id: TopicPartition) -> Result<PathBuf, LogError> {
         let entry = self.view.partition_table().remove(id);
         self.checkpoints.forget(id);

@@ -1,8 +1,8 @@
-//! Logs that failed for lack of room are opened again without a restart.
+//! Reopens logs that failed because the disk was full, without a restart.
 //!
-//! Nothing is wrong with such a log but its last write. It is recovered as after the death of a process, and keeps its
-//! records. That happens only after the controller has committed the failure: by then the partition has a new leader epoch,
-//! in which nobody knows of the old log's progress.
+//! Only the last write of such a log is damaged. The log is recovered as after a process crash, and retains its
+//! records. It is reopened only after the controller has committed the failure: by then the partition has a new
+//! leader epoch, in which no broker remembers the old log's progress.
 
 use super::LocalReplicas;
 use crate::registration::is_alone;
@@ -11,21 +11,24 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::peer::ReplicaHealth;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// The most logs in one report; the others come with the next.
+/// The maximum number of reopened logs in one report to the controller. The rest follow in later reports.
 const REPORTED_MAX: usize = 1000;
 
-/// The logs that were opened again.
+/// Tracks the logs that were reopened after the disk was full.
 #[derive(Debug, Default)]
 pub(super) struct Reopened {
-    /// The last complete replicas, which the controller elects only when it hears that they have kept their records.
+    /// Pending health reports for reopened logs that are their partition's last complete replica. The
+    /// controller elects such a replica only after it learns that the replica still has its records.
     unreported: SortedMap<TopicPartition, ReplicaHealth>,
-    /// Those that were tried since the disk became full. Each gets one try, so that it does not fail again and again.
+    /// The logs that the broker has tried to reopen while the disk is still full. Each gets one attempt, so
+    /// that it does not fail repeatedly.
     tried: SortedSet<TopicPartition>,
 }
 
 impl LocalReplicas {
-    /// Opens the logs that wait for room, if there is some. The only copy of a partition does not wait: it is to stay
-    /// readable. Runs on the worker that applies metadata.
+    /// Reopens the logs that failed on a full disk, if there is free space again. The last complete replica of
+    /// a partition is reopened even without free space, so that it stays readable. Runs on the worker that
+    /// applies metadata.
     pub(crate) fn reopen_starved(&self) {
         let (image, here) = (self.view.image(), self.view.id());
         let has_room = self.data_dir.spare_room().has_room();
@@ -36,7 +39,8 @@ impl LocalReplicas {
             let Some(state) = image.partition(id) else { continue };
             let is_last = state.isr.contains(&here) || state.elr.contains(&here);
             let is_noted = image.is_failed(id, here) && (!is_last || image.takes_disk_health());
-            // The only broker reports nothing, and has no followers.
+            // The only broker of a cluster reports no failures and has no followers, so it need not wait for
+            // the controller.
             if !is_noted && !is_alone(&image, here) {
                 continue;
             }
@@ -63,7 +67,8 @@ impl LocalReplicas {
         }
     }
 
-    /// The logs that are open again and that the metadata still count as failed.
+    /// Returns the health reports to send to the controller for reopened logs that the metadata still lists as
+    /// failed.
     pub(crate) fn unreported(&self, image: &MetadataImage) -> Vec<ReplicaHealth> {
         let mut reopened = self.reopened.lock();
         reopened.unreported.retain(|id, report| image.reopening(*id, self.view.id()) == Some(*report));

@@ -1,4 +1,5 @@
-//! Buffers for the batches that go to followers that catch up. A new one would have to be zeroed before the kernel fills it.
+//! A pool of buffers for batches sent to followers that are catching up. Reuse avoids zeroing a new buffer
+//! before the kernel fills it.
 
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
@@ -6,15 +7,16 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Smaller ones cost next to nothing, and larger ones are rare.
+/// The buffer sizes that are pooled. Smaller buffers are cheap to allocate, and larger ones are rare.
 const KEPT_BYTES: RangeInclusive<usize> = 32 << 10..=2 << 20;
 const KEPT_MAX: usize = 8;
 
-/// Those that no reply uses now.
+/// A pool of the buffers that no replica fetch reply currently uses. Clones share the pool.
 #[derive(Clone, Default)]
 pub(super) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
 
-/// The beginning of a buffer, which goes back when the reply has left.
+/// The first `len` bytes of a buffer from the pool. The buffer returns to the pool on drop, after the reply was
+/// sent.
 struct Lent {
     buffer: Vec<u8>,
     len: usize,
@@ -22,7 +24,8 @@ struct Lent {
 }
 
 impl Buffers {
-    /// So many bytes, if `fill` says that it has written all of them.
+    /// Calls `fill` with a buffer of `len` bytes and returns those bytes. Returns `None` if `fill` returns
+    /// `false`, which means that it could not write all of them.
     pub(super) fn filled(
         &self,
         len: usize,

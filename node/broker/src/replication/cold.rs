@@ -1,11 +1,12 @@
-//! Batches for a follower that are not in memory: read away from the runtime, while the others it follows go on.
+//! Cold reads for followers: batches that are not in the page cache are read on a worker, off the async
+//! runtime, while the session continues to serve its other partitions.
 //!
 //! ```text
 //!  plan ─▶ all in memory? ── yes ──────────────────────────────▶ reply
 //!               └─ no ─▶ a job reads it ─▶ ready ─▶ wakes the session ─▶ the same plan again ─▶ reply
 //! ```
 //!
-//! A session's cold reads are bounded by a reply's size; what exceeds that waits its turn.
+//! The cold reads of a session are limited to the maximum size of one reply. Further reads are queued.
 
 use crate::storage::log::ReadPlan;
 use bytes::Bytes;
@@ -15,23 +16,26 @@ use highwater_core::replica::PartitionAnswer;
 use highwater_core::sorted::SortedMap;
 use std::io;
 
-/// Where a follower stands: what is read is good for this place only.
+/// A follower's leader epoch and fetch offset. The result of a cold read is valid only for the position that it
+/// was started for.
 type Position = (LeaderEpoch, Offset);
 
-/// What is, or was, read for one session.
+/// The in-flight, completed and queued cold reads of one follower session.
 #[derive(Debug, Default)]
 pub(super) struct ColdReads {
+    /// The size in bytes of each partition's in-flight read.
     under_way: SortedMap<TopicPartition, usize>,
-    /// What was read and for which position, until the session takes it.
+    /// The results of completed reads, each with its follower position, until the session takes them.
     ready: SortedMap<TopicPartition, (Position, io::Result<Bytes>)>,
-    /// Under way and ready.
+    /// The total size of the in-flight reads and of the results in `ready`.
     bytes: usize,
-    /// Partitions that wait for others to be done.
+    /// The slots of the partitions that wait for another read to complete.
     queued: Vec<Slot>,
 }
 
 impl ColdReads {
-    /// Begins to read; `false` if another reading has to end first: [`Self::done`] of that one names `slot`.
+    /// Registers a read of `bytes` bytes and returns `true`. Returns `false` if another read must complete
+    /// first; [`Self::complete`] then returns `slot` for a retry.
     pub(super) fn begin(
         &mut self,
         slot: Slot,
@@ -50,7 +54,7 @@ impl ColdReads {
         true
     }
 
-    /// Takes what was read. The partitions that waited for it may be tried again.
+    /// Stores the result of a read. Returns the slots of the queued partitions, which may now retry.
     pub(super) fn done(&mut self, answer: &PartitionAnswer, read: io::Result<Bytes>) -> Vec<Slot> {
         if self.under_way.remove(&answer.partition).is_some() {
             self.ready.insert(answer.partition, (position(answer), read));
@@ -59,21 +63,22 @@ impl ColdReads {
         std::mem::take(&mut self.queued)
     }
 
-    /// What was read for an answer. What was read for another position of the partition is thrown away.
+    /// Takes the completed read for the partition of `reply`, if any. Discards a result that was read for
+    /// another position.
     pub(super) fn take(&mut self, answer: &PartitionAnswer) -> Option<io::Result<Bytes>> {
         let (known, read) = self.ready.remove(&answer.partition)?;
         self.sum();
         (known == position(answer)).then_some(read)
     }
 
-    /// Nobody will take what was read of this partition.
+    /// Discards the completed read of a partition that the follower no longer fetches.
     pub(super) fn forget(&mut self, partition: TopicPartition) {
         if self.ready.remove(&partition).is_some() {
             self.sum();
         }
     }
 
-    /// The session is another: nobody asks for what is ready.
+    /// Discards all completed and queued reads, because the follower has opened a new session.
     pub(super) fn clear(&mut self) {
         self.ready.clear();
         self.queued.clear();
@@ -90,7 +95,8 @@ const fn position(answer: &PartitionAnswer) -> Position {
     (answer.leader_epoch, answer.offset)
 }
 
-/// Fills `bytes` with those of a plan; false if not all of them are in memory.
+/// Fills `bytes` with the data of `plan` from the page cache. Returns `false` if some of the data is not
+/// cached.
 pub(super) fn read_cached(plan: &ReadPlan, bytes: &mut [u8]) -> io::Result<bool> {
     let mut filled = 0;
     for region in &plan.regions {
@@ -99,7 +105,7 @@ pub(super) fn read_cached(plan: &ReadPlan, bytes: &mut [u8]) -> io::Result<bool>
         }
         filled += region.len;
     }
-    assert_eq!(filled, bytes.len(), "nothing stays of what the buffer held before");
+    assert_eq!(filled, bytes.len(), "the read must overwrite all old contents of the buffer");
     Ok(true)
 }
 
@@ -124,14 +130,14 @@ mod tests {
         let mut cold = ColdReads::default();
         let at = answer(0, 5);
         assert!(cold.begin(Slot(0), &at, 10, 100));
-        assert!(cold.take(&at).is_none(), "it is still being read");
+        assert!(cold.take(&at).is_none(), "the read is still in flight");
         cold.done(&at, Ok(Bytes::from_static(b"0123456789")));
-        let read = cold.take(&at).expect("it is there").expect("it was read");
+        let read = cold.take(&at).expect("the read has completed").expect("the read succeeded");
         assert_eq!(read, "0123456789");
         assert!(cold.take(&at).is_none());
         assert!(cold.begin(Slot(0), &at, 10, 100));
         cold.done(&at, Ok(Bytes::from_static(b"0123456789")));
-        assert!(cold.take(&answer(0, 6)).is_none(), "the follower stands elsewhere");
+        assert!(cold.take(&answer(0, 6)).is_none(), "the follower is at another position");
         assert_eq!(cold.bytes, 0);
     }
 
@@ -139,13 +145,13 @@ mod tests {
     fn more_than_a_reply_waits_its_turn() {
         let mut cold = ColdReads::default();
         let (one, two) = (answer(1, 0), answer(2, 0));
-        assert!(cold.begin(Slot(1), &one, 500, 100), "one is read, however large");
+        assert!(cold.begin(Slot(1), &one, 500, 100), "the first read starts regardless of its size");
         assert!(!cold.begin(Slot(2), &two, 10, 100));
-        assert!(!cold.begin(Slot(1), &one, 500, 100), "nothing is read twice at once");
+        assert!(!cold.begin(Slot(1), &one, 500, 100), "a partition has at most one read in flight");
         let waited = cold.done(&one, Err(io::ErrorKind::UnexpectedEof.into()));
         assert_eq!(waited, [Slot(2), Slot(1)]);
         assert!(cold.begin(Slot(2), &two, 10, 100));
-        assert!(cold.take(&one).expect("it is known").is_err());
+        assert!(cold.take(&one).expect("the read has completed").is_err());
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! A fetcher's cell: the [`Fetcher`] of one leader, its task, and the delivery of what the leader answers.
+//! The follower side of replication: the cell and task that run one leader's [`Fetcher`] and deliver its
+//! replies to the partitions.
 
 use super::Replication;
 use super::throttle;
@@ -25,32 +26,36 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How much longer than its longest wait a leader may take to reply, before the session is opened anew. A pause of the
-/// leader's process must not be taken for its end too lightly: a new session names every partition.
+/// How long the fetcher waits for a reply beyond the leader's maximum fetch wait, before it opens a new
+/// session. The slack is generous so that a paused leader is not mistaken for a dead one: a new session must
+/// list every partition again.
 const RESPONSE_SLACK: Duration = Duration::from_secs(3);
 
-/// How much later than the others a throttled partition is asked for that was just given something: all have their turn.
+/// The extra delay before the next fetch of a throttled partition that has just received data, so that the
+/// other throttled partitions get their share.
 const FED_PAUSE: Duration = Duration::from_millis(5);
 
+/// The state under a [`FetcherCell`]'s lock.
 struct Inner {
     cell: cell::FetcherCell<Bytes>,
-    /// Until when the task sleeps.
+    /// The deadline at which the fetcher's task wakes up, or `None` if it sleeps until notified.
     sleeps_until: Option<Instant>,
-    /// Until when every throttled partition rests.
+    /// The instant until which all throttled partitions are paused.
     throttled_until: Instant,
 }
 
-/// All that is copied from one leader.
+/// Fetches all partitions that this broker replicates from one leader.
 pub(super) struct FetcherCell {
     hub: Weak<Replication>,
     leader: BrokerId,
     cell: CellLock<Inner>,
-    /// What other cells told since the task last ran: many changes make one fetch.
+    /// The changes that other cells have reported since the task last ran. They are batched, so many changes
+    /// cause one fetch.
     told: Mutex<Vec<PartitionChange>>,
     bell: Notify,
 }
 
-/// How long a follower waits for its leader's answer, and after a failure.
+/// Derives a fetcher's reply timeout and maximum retry backoff from the broker configuration.
 pub fn fetcher_config(settings: &BrokerConfig) -> FetcherConfig {
     FetcherConfig {
         response_max: from_millis(settings.replica_fetch_wait_ms_max) + RESPONSE_SLACK,
@@ -72,18 +77,18 @@ impl FetcherCell {
         })
     }
 
-    /// How many partitions are followed here.
+    /// Returns the number of partitions that this fetcher replicates.
     pub(super) fn partitions(&self) -> usize {
         self.cell.lock().map_or(0, |inner| inner.cell.fetcher().partitions())
     }
 
-    /// Takes note of a change; the task hands it in.
+    /// Queues a change and wakes the fetcher's task, which passes it to the machine.
     pub(super) fn tell(&self, change: PartitionChange) {
         self.told.lock().push(change);
         self.bell.notify_one();
     }
 
-    /// The broker's registration may be another.
+    /// Passes the current broker epoch to the machine, after this broker has registered again or was unfenced.
     pub(super) fn registered(&self) {
         let Some(hub) = self.hub.upgrade() else { return };
         let Some(view) = hub.view() else { return };
@@ -91,7 +96,7 @@ impl FetcherCell {
         self.wake_early();
     }
 
-    /// The throttle is another.
+    /// Resumes the throttled partitions after the throttle's configuration has changed.
     pub(super) fn resume(&self) {
         let Some(hub) = self.hub.upgrade() else { return };
         if let Ok(mut inner) = self.cell.lock() {
@@ -111,7 +116,7 @@ impl FetcherCell {
         self.wake_early();
     }
 
-    /// Hands changes and deadlines in, as long as the node runs.
+    /// Runs the fetcher's task, which processes queued changes and timeouts until the node stops.
     pub(super) async fn run(&self) {
         loop {
             let Some(hub) = self.hub.upgrade() else { return };
@@ -122,7 +127,7 @@ impl FetcherCell {
         }
     }
 
-    /// Hands in what was told and what time has brought; the next deadline.
+    /// Passes the queued changes and any expired timeout to the machine. Returns the next deadline.
     fn turn(&self, hub: &Replication) -> Option<Instant> {
         let mut told = std::mem::take(&mut *self.told.lock());
         self.throttle(hub, &mut told);
@@ -142,7 +147,7 @@ impl FetcherCell {
         inner.sleeps_until
     }
 
-    /// Wakes the task if a deadline has become earlier than it knows.
+    /// Wakes the task if the machine's next deadline is earlier than the one that the task sleeps until.
     fn wake_early(&self) {
         let Ok(inner) = self.cell.lock() else { return };
         if let Some(next) = inner.cell.fetcher().next_timeout()
@@ -157,21 +162,21 @@ impl FetcherCell {
         self.carry_out(hub);
     }
 
-    /// Hands an input in, with the batches that belong to it. What the machine asks for then is noted in the same step, so
-    /// that whoever carries it out has them, too.
+    /// Passes an input and its batches to the machine. The resulting tasks are queued under the same lock,
+    /// together with the batches, so that any thread can run them.
     fn hand_in(&self, hub: &Replication, input: FetcherInput, payload: &[Bytes]) {
         if let Ok(mut inner) = self.cell.lock() {
             inner.cell.input(hub.clock.now(), input, payload);
         }
     }
 
-    /// Takes a reply of the leader, on its connection's task.
+    /// Handles a fetch reply from the leader. Runs on the task of the leader's connection.
     pub(super) fn received(&self, frame: &Frame) {
         let Some(hub) = self.hub.upgrade() else { return };
         let Ok(reply) = ReplicaFetchReply::decode(frame.version, &frame.header) else {
             tracing::warn!(
                 leader = self.leader.0,
-                "a leader's reply cannot be read; is it of a newer release?"
+                "cannot decode a leader's reply; does the leader run a newer release?"
             );
             return;
         };
@@ -180,8 +185,8 @@ impl FetcherCell {
         self.wake_early();
     }
 
-    /// Sends and delivers until nothing is left to do, or leaves it to the thread that is at it. No lock is held while
-    /// partitions step.
+    /// Runs the queued tasks (sending fetches, delivering replies) until none remain. Returns at once if
+    /// another thread is already running them. The fetcher's lock is not held while a partition steps.
     fn carry_out(&self, hub: &Replication) {
         let mut turn = TaskPermit { cell: &self.cell, is_mine: false };
         while let Some(tasks) = turn.next() {
@@ -203,7 +208,8 @@ impl FetcherCell {
         }
     }
 
-    /// Counts what a throttled partition was given, in sync or not: the sum is to keep to the limit.
+    /// Counts the received bytes against the follower throttle if the partition is in the throttled list.
+    /// In-sync replicas count too, because the limit applies to the total.
     fn count_throttled(&self, hub: &Replication, partition: TopicPartition, bytes: usize) {
         if hub.throttles.following.is_limited()
             && hub.view().is_some_and(|view| throttle::is_follower_listed(&view, partition))
@@ -212,7 +218,8 @@ impl FetcherCell {
         }
     }
 
-    /// Lets throttled partitions that are out of sync rest once the quota is used up (KIP-73).
+    /// If the follower quota is exhausted, appends changes that pause the throttled partitions that are out of
+    /// sync (KIP-73).
     fn throttle(&self, hub: &Replication, changes: &mut Vec<PartitionChange>) {
         let following = &hub.throttles.following;
         if !following.is_limited() {
@@ -247,7 +254,8 @@ impl FetcherCell {
         }
     }
 
-    /// Hands an answer to its partition; what the fetcher is to know of it.
+    /// Delivers one partition's reply to its local replica. Returns the resulting change for the fetcher
+    /// machine.
     fn deliver(
         &self,
         hub: &Replication,
@@ -258,7 +266,8 @@ impl FetcherCell {
         let Some(replica) = hub.view().and_then(|view| view.partition_table().get(partition)) else {
             return Some(PartitionChange::Unfollow { partition });
         };
-        // Records would use up the room that is kept for those that must be written. They are asked for again.
+        // On a nearly full disk, the remaining space is reserved for writes that are required. An out-of-sync
+        // replica drops the records and fetches them again later.
         let is_needed = || hub.view().is_some_and(|view| throttle::is_in_sync(&view, partition, view.id()));
         if bytes.is_some() && !replica.has_room() && !is_needed() {
             return Some(PartitionChange::Failed { partition });
@@ -285,12 +294,13 @@ impl FetcherCell {
     fn tell_fault(&self, partition: TopicPartition, fault: &dyn std::fmt::Display) {
         tracing::error!(
             topic_id = %partition.topic_id, partition = partition.partition.0, leader = self.leader.0, %fault,
-            "what the leader sent cannot be appended; it is asked for again"
+            "cannot append the batches from the leader; fetching them again"
         );
     }
 }
 
-/// The batches of an answer, checked before any lock is taken.
+/// Parses and validates the batches of a partition's reply, before any lock is taken. `bytes` is `None` if the
+/// reply announces no batches, and `Some(None)` if the announced batches are missing.
 fn batches_of(
     answer: &PartitionAnswer,
     bytes: Option<Option<Bytes>>,
@@ -305,21 +315,22 @@ fn batches_of(
     }
 }
 
-/// The right to carry tasks out, which one thread has at a time.
+/// The permit to run the fetcher's queued tasks. At most one thread holds it at a time.
 struct TaskPermit<'a> {
     cell: &'a CellLock<Inner>,
     is_mine: bool,
 }
 
 impl TaskPermit<'_> {
-    /// What is to be done next; none if nothing is, or if it is another thread's turn.
+    /// Acquires the permit if needed and returns the next tasks. Returns `None` if there are none, or if
+    /// another thread holds the permit.
     fn next(&mut self) -> Option<VecDeque<FetcherTask<Bytes>>> {
         self.cell.lock().ok()?.cell.take_tasks(&mut self.is_mine)
     }
 }
 
 impl Drop for TaskPermit<'_> {
-    /// A partition's step has panicked: the others go on.
+    /// Releases the permit if a partition's step panicked, so that the other partitions continue to replicate.
     fn drop(&mut self) {
         if self.is_mine
             && let Ok(mut inner) = self.cell.lock()

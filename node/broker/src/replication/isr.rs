@@ -1,7 +1,7 @@
-//! ISR proposals of this node's leaders on their way to the controller and back.
+//! Carries the ISR proposals of this node's leaders to the controller, and its replies back to the partitions.
 //!
-//! Proposals gather until the channel takes them, so that a broker's failure makes a few requests and not one for each
-//! partition. Nothing here retries: a leader proposes again until it is answered.
+//! The channel batches proposals, so that a broker failure causes a few requests instead of one per partition.
+//! This module never retries: a leader repeats its proposal until it receives a reply.
 
 use super::ReplicationCounters;
 use super::report::{News, Reports};
@@ -16,16 +16,17 @@ use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-/// The way to the active controller.
+/// The channel through which leaders reach the active controller.
 pub(crate) trait IsrChannel: Send + Sync {
-    /// Asks for these changes, soon; the outcomes go to [`super::Replication::isr_answered`]. Changes may be lost.
+    /// Queues ISR changes for the controller. The replies go to [`super::Replication::handle_isr_reply`].
+    /// Delivery is not guaranteed.
     fn alter_partitions(&self, items: Vec<AlterPartition>);
 
-    /// The log of a replica here has failed.
+    /// Reports that the log of a local replica has failed.
     fn log_failed(&self, partition: TopicPartition);
 }
 
-/// Where proposals go.
+/// Sends ISR proposals to the controller, routes its replies to the partitions, and logs ISR changes.
 #[derive(Default)]
 pub(super) struct Proposals {
     channel: Mutex<Option<Weak<dyn IsrChannel>>>,
@@ -47,7 +48,7 @@ impl Proposals {
         self.channel.lock().as_ref().and_then(Weak::upgrade)
     }
 
-    /// Sends a proposal on. Without a channel it is made again later.
+    /// Sends a proposal to the controller. Drops it if no channel is set yet; the leader will retry.
     pub(super) fn propose(&self, view: &View, partition: TopicPartition, proposal: IsrProposal) {
         let Some(channel) = self.channel() else { return };
         let image = view.image();
@@ -59,7 +60,8 @@ impl Proposals {
         channel.alter_partitions(vec![isr::item(partition, &proposal, registered)]);
     }
 
-    /// Notes for the operator who is to leave, and why. Who has caught up is told of once it is in.
+    /// Logs the replicas that a proposal removes from the ISR because they lag. Additions are logged only once
+    /// committed.
     fn note(&self, view: &View, image: &MetadataImage, partition: TopicPartition, proposal: &IsrProposal) {
         let Some(state) = image.partition(partition) else { return };
         let Some(topic) = image.topic_by_id(partition.topic_id) else { return };
@@ -70,7 +72,7 @@ impl Proposals {
         }
     }
 
-    /// Counts, and notes for the operator, how the ISR of a partition that this broker leads has changed.
+    /// Counts and logs a change to the ISR of a partition that this broker leads.
     pub(super) fn changed(
         &self,
         view: &View,

@@ -1,7 +1,9 @@
-//! A session's cell: what one follower follows here, the watches that wake it, and the replies with their batches.
+//! The leader side of replication: one follower's fetch session, the watches that wake it, and the replies with
+//! their batches.
 //!
-//! Serving runs on whichever task brings news: the follower's connection with a fetch, this session's own task when a
-//! watch has fired or a wait is over. Watches fire inside of other cells' steps, so they only note a slot and ring.
+//! The session is served on whichever task has an event: the task of the follower's connection when a fetch
+//! arrives, or the session's own task when a watch fires or a wait expires. Watches fire inside the steps of
+//! other cells, so they only record a slot and notify the session's task.
 
 use super::Replication;
 use super::cold::{self, ColdReads};
@@ -30,48 +32,54 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long a high watermark waits for records to travel with.
+/// How long a reply that would carry only a new high watermark is delayed, in the hope of sending it together
+/// with records.
 const OFFSETS_LINGER: Duration = Duration::from_millis(5);
 
-/// A reply of so many bytes is long.
+/// The reply payload size in bytes from which a follower's session counts as streaming and favours fewer,
+/// larger replies.
 const STREAMING_BYTES_MIN: u64 = 32 << 10;
 
-/// Why a place is to be read again.
+/// The reason why the session must read a partition's slot again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum News {
-    /// This watch has fired.
+    /// The watch with this number has fired at the slot's partition.
     Fired(Slot, WatchNumber),
-    /// The device has answered, which is no matter of the watch.
+    /// A cold read has completed, either for this slot or for one that it was queued after. The slot's watch is
+    /// unaffected.
     Read(Slot),
 }
 
+/// The state under a [`FollowerSession`]'s lock.
 struct State {
     cell: cell::SessionCell<Watch>,
     cold: ColdReads,
 }
 
-/// Where a watch is.
+/// Identifies a registered watch by its partition and its token, so that it can be removed.
 type Watch = (Weak<Partition>, Token);
 
-/// Everything that one follower copies from here.
+/// Serves all partitions that one follower replicates from this broker.
 pub(super) struct SessionCell {
     hub: Weak<Replication>,
     follower: BrokerId,
     me: Weak<SessionCell>,
-    /// Held while partitions are served, so nothing that they deliver may take it: see [`Woken`] below.
+    /// The session's state. This lock is held while partitions are served, so callbacks from partitions must
+    /// not take it; see the implementation of [`Woken`] below.
     state: Mutex<State>,
-    /// What is to be read again.
+    /// The pending wakeups, which name the slots to read again.
     woken: Mutex<Vec<News>>,
-    /// The last reply was long: fewer replies are worth more than an early one.
+    /// Whether the last reply was large. If so, the task yields before it replies, since fewer replies matter
+    /// more than latency.
     is_streaming: AtomicBool,
     bell: Notify,
 }
 
-/// What it takes to send a partition's batches.
+/// The read plan for the batches that one partition contributes to a reply.
 #[derive(Default)]
 struct Batches {
     plan: ReadPlan,
-    /// Their bytes count against the leader's throttle.
+    /// Whether the batches count against the leader throttle.
     is_throttled: bool,
 }
 
@@ -90,18 +98,18 @@ impl SessionCell {
         })
     }
 
-    /// How many partitions are followed.
+    /// Returns the number of partitions in the follower's session.
     pub(super) fn partitions(&self) -> usize {
         self.state.lock().cell.session().partitions()
     }
 
-    /// The throttle is another.
+    /// Resumes the throttled partitions after the throttle's configuration has changed.
     pub(super) fn unhold(&self) {
         self.state.lock().cell.unhold();
         self.bell.notify_one();
     }
 
-    /// Serves what watches and waits bring, as long as the node runs.
+    /// Runs the session's task, which serves the follower after wakeups and timeouts until the node stops.
     pub(super) async fn run(&self) {
         loop {
             let Some(hub) = self.hub.upgrade() else { return };
@@ -114,19 +122,20 @@ impl SessionCell {
             drop(hub);
             clock.before(next, self.bell.notified()).await;
             if self.is_streaming.load(Relaxed) {
-                // Other producers' batches that have arrived go with the same reply.
+                // Let other producers' batches that have already arrived be appended, so that they join the
+                // same reply.
                 tokio::task::yield_now().await;
             }
         }
     }
 
-    /// Takes a fetch, on the follower's connection's task.
+    /// Handles a fetch from the follower. Runs on the task of the follower's connection.
     pub(super) fn received(&self, frame: &Frame) {
         let Some(hub) = self.hub.upgrade() else { return };
         let Ok(fetch) = ReplicaFetch::decode(frame.version, &frame.header) else {
             tracing::warn!(
                 follower = self.follower.0,
-                "a follower's fetch cannot be read; is it of a newer release?"
+                "cannot decode a follower's fetch; does the follower run a newer release?"
             );
             return;
         };
@@ -143,13 +152,13 @@ impl SessionCell {
                 fetch.forgotten.iter().for_each(|partition| state.cold.forget(*partition));
                 self.advance(&hub, &mut state);
                 drop(state);
-                // Its deadline is new.
+                // The fetch has a new deadline, which the task must pick up.
                 self.bell.notify_one();
             }
             Err(SessionRefusal::Stale) => {}
             Err(refusal @ (SessionRefusal::Unknown | SessionRefusal::TooLarge)) => {
                 drop(state);
-                tracing::debug!(follower = self.follower.0, error = refusal.code().name(), "fetch refused");
+                tracing::debug!(follower = self.follower.0, error = refusal.code().name(), "fetch rejected");
                 self.reply(
                     &hub,
                     (fetch.session, fetch.sequence),
@@ -160,7 +169,8 @@ impl SessionCell {
         }
     }
 
-    /// Reads what has news, and replies if that is worth a reply.
+    /// Reads the partitions that have updates, and replies to the pending fetch if the machine decides that a
+    /// reply is due.
     fn advance(&self, hub: &Replication, state: &mut State) {
         let Some(view) = hub.view() else { return };
         let State { cell, cold } = state;
@@ -173,7 +183,8 @@ impl SessionCell {
             throttled_bytes: 0,
             parts: 0,
         };
-        // In the head of the loop, the lock would be held while partitions are read.
+        // Take the wakeups before the loop: in the loop header, the lock would stay held while partitions are
+        // read.
         let woken = std::mem::take(&mut *self.woken.lock());
         for news in woken {
             match news {
@@ -188,7 +199,7 @@ impl SessionCell {
         }
     }
 
-    /// The device has answered, on the reader's thread.
+    /// Stores the result of a cold read and wakes the session. Runs on the reader's thread.
     fn has_read(&self, slot: Slot, answer: &PartitionAnswer, read: io::Result<Bytes>) {
         let waited = self.state.lock().cold.done(answer, read);
         let mut woken = self.woken.lock();
@@ -210,13 +221,13 @@ impl SessionCell {
         let reply = ReplicaFetchReply { broker_epoch, session, sequence, body };
         let frame = Frame::new(FrameKind::ReplicaFetchReply, REPLICATION_VERSION, reply.encode());
         if let Err(error) = hub.peers.send_parts(self.follower, Class::Bulk, frame, payload) {
-            // The follower opens another session when nothing comes.
+            // The follower opens a new session when its fetch times out.
             tracing::debug!(follower = self.follower.0, %error, "a reply was not sent");
         }
     }
 }
 
-/// How long a leader keeps a follower's fetch, and how much it answers.
+/// Derives the limits of a follower's session (maximum wait and reply sizes) from the broker configuration.
 pub fn session_config(settings: &BrokerConfig) -> SessionConfig {
     SessionConfig {
         wait_max: from_millis(settings.replica_fetch_wait_ms_max),
@@ -226,17 +237,18 @@ pub fn session_config(settings: &BrokerConfig) -> SessionConfig {
     }
 }
 
-/// The partitions here, as a session reads them.
+/// Gives a follower's session machine access to the local partitions during one call of
+/// [`FollowerSession::advance`].
 struct Partitions<'a> {
     session: &'a SessionCell,
     hub: &'a Replication,
     view: &'a Arc<View>,
     cold: &'a mut ColdReads,
-    /// Whether the partition that is asked now counts against the throttle.
+    /// Whether the partition that is currently being served counts against the leader throttle.
     is_throttled: bool,
-    /// What was found of such partitions in this look.
+    /// The bytes planned for throttled partitions in the current scan.
     throttled_bytes: usize,
-    /// How many answers of the reply have batches.
+    /// The number of partitions that have added a payload part to the reply.
     parts: usize,
 }
 
@@ -264,7 +276,8 @@ impl Leader for Partitions<'_> {
 
     fn serve(&mut self, ask: &Ask) -> Served<Batches, Watch> {
         let Some(replica) = self.view.partition_table().get(ask.partition) else {
-            // It may be about to be opened, or gone: the follower's metadata will say.
+            // The replica may be about to open, or may have been deleted. The follower learns which from its
+            // metadata.
             return Served::refused(ErrorCode::UnknownTopicId);
         };
         let watch = ask.watch.map(|(slot, number)| {
@@ -310,7 +323,8 @@ impl Leader for Partitions<'_> {
 }
 
 impl Partitions<'_> {
-    /// A plan's batches where they lie, or else as [`Partitions::read`] gives them.
+    /// Returns the batches of `plan` as a file range that can be sent without copying, if possible, or else as
+    /// bytes from [`LocalSessionHost::read`].
     fn part(&mut self, slot: Slot, answer: &PartitionAnswer, mut plan: ReadPlan) -> io::Result<Option<Part>> {
         if answer.may_be_sent_from_file() && plan.is_checked() {
             match FollowerPart::new(plan) {
@@ -324,10 +338,12 @@ impl Partitions<'_> {
         Ok(self.read(slot, answer, plan)?.map(Part::Bytes))
     }
 
-    /// The bytes of a plan; none if the device is asked for them, or if they are checked first, which wakes the session.
+    /// Returns the bytes of `plan` from a completed cold read or the page cache. Returns `None` if they must
+    /// first be read from disk or verified on a worker, which then wakes the session.
     fn read(&mut self, slot: Slot, answer: &PartitionAnswer, plan: ReadPlan) -> io::Result<Option<Bytes>> {
         if let Some(read) = self.cold.take(answer) {
-            // Planned anew: there may be less room in this reply than there was.
+            // This is a new plan, and the current reply may have less space than the one for which the read was
+            // started.
             return read.map(|bytes| Some(bytes.slice(..bytes.len().min(plan.bytes))));
         }
         if plan.is_checked()
@@ -363,7 +379,8 @@ impl Partitions<'_> {
     }
 }
 
-/// Fires inside of a partition's delivery, maybe while the session's own state is held.
+/// Wakes a follower's session when a watch fires. Runs inside a partition's delivery, possibly while the
+/// session's state is locked.
 struct Waker(Weak<SessionCell>, WatchNumber);
 
 impl Woken for Waker {

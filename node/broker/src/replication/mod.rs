@@ -8,9 +8,10 @@
 //!     └────────── ReplicaFetchReply + batches ◀────────────┘
 //! ```
 //!
-//! Machines decide ([`highwater_core::replica`]); here are the two cells around them, each with one task for what time
-//! and other cells bring. Partitions have none. What a partition follows, and the ISR that it wants as a leader, comes
-//! from its cell as a delivery ([`ReplicaWatcher`]).
+//! The state machines in [`highwater_core::replica`] make the decisions. This module wraps them in two kinds of
+//! cell, each with one task that handles timeouts and events from other cells. Partitions have no task. A
+//! partition's cell reports which leader it follows and, as leader, which ISR it proposes through
+//! [`ReplicaWatcher`].
 
 mod buffers;
 mod cold;
@@ -45,22 +46,23 @@ use std::sync::{Arc, Weak};
 use throttle::ReplicationThrottles;
 use tokio::runtime::Handle;
 
-/// Running totals of replication.
+/// Cumulative replication counters of a node, for metrics.
 #[derive(Debug, Default)]
 pub struct ReplicationCounters {
-    /// Changes that took replicas out of the ISR of a partition led here.
+    /// The number of ISR changes that removed replicas, in partitions that this broker leads.
     pub isr_shrinks: AtomicU64,
-    /// Changes that took replicas into the ISR of a partition led here.
+    /// The number of ISR changes that added replicas, in partitions that this broker leads.
     pub isr_expands: AtomicU64,
-    /// Proposals that the controller refused.
+    /// The number of ISR proposals that the controller rejected.
     pub isr_failures: AtomicU64,
-    /// Bytes of batches sent to followers.
+    /// Bytes of record batches sent to followers.
     pub bytes_out: AtomicU64,
-    /// Bytes of batches taken from leaders.
+    /// Bytes of record batches received from leaders.
     pub bytes_in: AtomicU64,
 }
 
-/// All replication of a node.
+/// A node's replication service. Owns the fetchers and follower sessions, the throttles and the path of ISR
+/// proposals.
 pub struct Replication {
     me: Weak<Replication>,
     clock: Clock,
@@ -72,7 +74,7 @@ pub struct Replication {
     tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
     isr: isr::Proposals,
     throttles: ReplicationThrottles,
-    /// Reads of batches that are not in memory, for followers.
+    /// The queue of blocking disk reads for batches that followers need and that are not in the page cache.
     cold: Arc<Jobs>,
     buffers: buffers::Buffers,
     counters: ReplicationCounters,
@@ -85,7 +87,8 @@ impl fmt::Debug for Replication {
 }
 
 impl Replication {
-    /// Nothing is replicated yet. Must be made inside of the runtime that its tasks are to run on.
+    /// Creates the service, without fetchers or sessions. Must be called inside the runtime on which its tasks
+    /// are to run.
     pub fn new(view: Weak<View>, clock: Clock, peers: Arc<Peers>) -> Arc<Self> {
         let replication = Arc::new_cyclic(|me: &Weak<Self>| {
             let handler: Weak<dyn FrameHandler> = me.clone();
@@ -113,7 +116,7 @@ impl Replication {
         replication
     }
 
-    /// The broker's settings may be others.
+    /// Applies the broker's current configuration. If a throttle changed, resumes all throttled partitions.
     pub fn configure(&self, settings: &BrokerConfig) {
         let is_other = self.throttles.configure(settings);
         if is_other {
@@ -124,22 +127,22 @@ impl Replication {
         }
     }
 
-    /// The reads that wait for a device; the worker that does them is the node's to start.
+    /// Returns the queue of blocking disk reads. The node must start the worker that runs it.
     pub(crate) const fn cold_reads(&self) -> &Arc<Jobs> {
         &self.cold
     }
 
-    /// What the node knows; nothing while it ends.
+    /// Returns the node's view, or `None` while the node shuts down.
     fn view(&self) -> Option<Arc<View>> {
         self.view.upgrade()
     }
 
-    /// Running totals.
+    /// Returns the cumulative replication counters.
     pub const fn counters(&self) -> &ReplicationCounters {
         &self.counters
     }
 
-    /// The fetcher for a leader; none while the node ends.
+    /// Returns the fetcher for `leader`, starting it on first use. Returns `None` while the node shuts down.
     fn fetcher(&self, leader: BrokerId) -> Option<Arc<FetcherCell>> {
         let view = self.view()?;
         let mut fetchers = self.fetchers.lock();
@@ -154,7 +157,7 @@ impl Replication {
         Some(fetcher)
     }
 
-    /// A follower's session; none while the node ends.
+    /// Returns the session of `follower`, starting it on first use. Returns `None` while the node shuts down.
     fn session(&self, follower: BrokerId) -> Option<Arc<SessionCell>> {
         let view = self.view()?;
         let mut sessions = self.sessions.lock();
@@ -174,12 +177,13 @@ impl Replication {
         self.tasks.lock().push(task);
     }
 
-    /// Through whom proposals reach the controller. Those made before are made again in time.
+    /// Sets the channel that carries ISR proposals to the controller. Earlier proposals were dropped; their
+    /// leaders retry them.
     pub(crate) fn set_isr_channel(&self, channel: Weak<dyn IsrChannel>) {
         self.isr.set_channel(channel);
     }
 
-    /// What became of a proposal.
+    /// Passes the controller's reply to an ISR proposal on to the partition that made the proposal.
     pub(crate) fn isr_answered(
         &self,
         item: AlterPartition,
@@ -190,26 +194,29 @@ impl Replication {
         }
     }
 
-    /// The ISR of a partition that this broker leads is another.
+    /// Counts and logs a change to the ISR of a partition that this broker leads.
     pub(crate) fn isr_changed(&self, partition: TopicPartition, before: &[BrokerId], after: &[BrokerId]) {
         if let Some(view) = self.view() {
             self.isr.changed(&view, &self.counters, partition, before, after);
         }
     }
 
-    /// This broker has a new registration, or was let in again: its leaders are to hear of every replica it holds.
+    /// Notifies all fetchers that this broker has registered again or was unfenced, so that they announce every
+    /// replica to their leaders again.
     pub fn registered(&self) {
         let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
         fetchers.iter().for_each(|fetcher| fetcher.registered());
     }
 
-    /// Running totals of the throttles (KIP-73), of the leader's side and the follower's: bytes that counted against the
-    /// limit, and how often replicas were held back for it.
+    /// Returns the cumulative totals of the leader throttle and the follower throttle (KIP-73), in that order.
+    /// Each pair holds the bytes that counted against the limit, and the number of times that replicas were
+    /// delayed.
     pub fn throttled(&self) -> [(u64, u64); 2] {
         [self.throttles.leading.totals(), self.throttles.following.totals()]
     }
 
-    /// How many partitions are followed here, and how many are followed by others from here.
+    /// Returns the number of partitions that this broker fetches, and the number that followers fetch from it,
+    /// summed over all followers.
     pub fn partitions(&self) -> (usize, usize) {
         let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
         let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
@@ -217,7 +224,7 @@ impl Replication {
         (followed, sessions.iter().map(|session| session.partitions()).sum())
     }
 
-    /// Ends all tasks. Nothing is fetched or served any more.
+    /// Aborts the tasks of all fetchers and sessions.
     pub fn stop(&self) {
         self.tasks.lock().drain(..).for_each(|task| task.abort());
     }

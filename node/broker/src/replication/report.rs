@@ -1,7 +1,8 @@
-//! What leaders ask of the ISR and what becomes of it, told to the operator: one line for many partitions.
+//! Logs ISR proposals and their outcomes for the operator, with one line for many partitions.
 //!
-//! A broker that goes or comes concerns every partition that it has a replica of. What is noted within a moment is one
-//! line for each broker and reason, with the number of partitions and the names of the first few.
+//! When a broker fails or returns, the ISR of every partition with a replica on it changes. Events within a
+//! short interval are merged into one line per broker and reason, with the number of partitions and the names
+//! of the first few.
 
 use crate::requests::listing::Listing;
 use crate::runtime::clock::Clock;
@@ -11,23 +12,23 @@ use highwater_core::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long more of the same is waited for.
+/// How long the logger collects further ISR events after the first, before it logs them together.
 const GATHERING: Duration = Duration::from_millis(250);
 
-/// What there is to tell of a partition.
+/// An event concerning a partition's ISR that is logged for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum News {
-    /// A member is to leave, as it lagged for so long.
+    /// The leader proposes to remove `broker` from the ISR, because it has lagged for more than `lag_ms`.
     Lags { broker: BrokerId, lag_ms: i64 },
-    /// A member has left.
+    /// The replica on `broker` has left the ISR.
     Left { broker: BrokerId },
-    /// A replica has joined.
+    /// The replica on `broker` has joined the ISR.
     Joined { broker: BrokerId },
-    /// The controller left the ISR as it is.
+    /// The controller rejected a proposal and left the ISR unchanged.
     Refused { why: String },
 }
 
-/// What was noted and not told yet.
+/// Collects ISR events and logs them in batches.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     gathered: Mutex<SortedMap<News, Listing>>,
@@ -40,7 +41,7 @@ impl Reports {
         self.bell.notify_one();
     }
 
-    /// Tells what is noted, as long as the node runs.
+    /// Logs the recorded events in batches until the node stops.
     pub(super) async fn run(&self, clock: &Clock) {
         loop {
             self.bell.notified().await;
@@ -68,7 +69,7 @@ fn tell(news: &News, partitions: &Listing) {
             tracing::info!("broker {broker} is in the ISR of {partitions}, which this broker leads");
         }
         News::Refused { why } => {
-            tracing::info!("the controller leaves the ISR of {partitions} as it is: {why}");
+            tracing::info!("the controller rejected a change to the ISR of {partitions}: {why}");
         }
     }
 }

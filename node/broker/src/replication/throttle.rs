@@ -1,7 +1,9 @@
-//! Replication throttles in force (KIP-73): what replicas that catch up may copy, on the leader's side and the follower's.
+//! Enforces the replication throttles (KIP-73), which limit the rate at which replicas catch up, on both the
+//! leader and the follower.
 //!
-//! Without a limit, which is the rule, a fetch costs one relaxed load here. Held back are only replicas that the topic's
-//! list names and that are not in the ISR: the members of the ISR are what the throttle is there to protect.
+//! In the usual case without a limit, a fetch costs one relaxed atomic load here. A replica is delayed only if
+//! it is in the topic's throttled list and not in the ISR, since the throttle exists to protect the ISR's
+//! members.
 
 use crate::view::View;
 use highwater_core::config::{BrokerConfig, TopicConfig};
@@ -11,25 +13,26 @@ use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Both sides of a broker.
+/// A broker's two replication throttles, for its leaders and for its followers.
 #[derive(Debug)]
 pub(super) struct ReplicationThrottles {
-    /// What leaders here give to followers.
+    /// Limits the bytes that local leaders send to followers.
     pub(super) leading: Throttle,
-    /// What followers here copy.
+    /// Limits the bytes that local followers fetch from leaders.
     pub(super) following: Throttle,
 }
 
-/// One side.
+/// The rate limit and counters for one direction of replication: sending as a leader, or fetching as a
+/// follower.
 #[derive(Debug)]
 pub(super) struct Throttle {
     is_limited: AtomicBool,
     quota: Mutex<ReplicationQuota>,
-    /// What an operator calls it.
+    /// The name of the setting that holds the limit, for log messages.
     setting: &'static str,
-    /// Bytes that counted against the limit.
+    /// The total bytes that have counted against the limit.
     bytes: AtomicU64,
-    /// How often replicas were held back for it.
+    /// The number of times that replicas were delayed because of the limit.
     holds: AtomicU64,
 }
 
@@ -49,7 +52,7 @@ impl ReplicationThrottles {
         }
     }
 
-    /// Takes the limits of the broker's settings; whether they are others than before.
+    /// Applies the limits from the broker configuration. Returns whether either limit has changed.
     pub(super) fn configure(&self, settings: &BrokerConfig) -> bool {
         let sides = [
             (&self.leading, settings.leader_throttled_rate),
@@ -70,7 +73,7 @@ impl Throttle {
         if is_other {
             match rate {
                 Some(rate) => {
-                    tracing::info!("{}: throttled replicas copy {rate} bytes a second at most", self.setting);
+                    tracing::info!("{}: throttled replicas are limited to {rate} bytes per second", self.setting);
                 }
                 None => tracing::info!("{}: no replica is throttled any more", self.setting),
             }
@@ -78,42 +81,46 @@ impl Throttle {
         is_other
     }
 
-    /// Whether there is a limit.
+    /// Whether a rate limit is configured.
     pub(super) fn is_limited(&self) -> bool {
         self.is_limited.load(Ordering::Relaxed)
     }
 
-    /// Counts what a throttled replica copied.
+    /// Counts bytes that a throttled replica has copied.
     pub(super) fn record(&self, now: Instant, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.quota.lock().record(now, bytes as u64);
     }
 
-    /// Whether throttled replicas may copy now, `planned` bytes being under way; if not, from when on.
+    /// Checks whether throttled replicas may copy now, given `planned` bytes that are not recorded yet. The
+    /// error holds the instant at which they may resume.
     pub(super) fn admit(&self, now: Instant, planned: usize) -> Result<(), Instant> {
         self.quota.lock().admit(now, planned as u64).inspect_err(|_| {
             self.holds.fetch_add(1, Ordering::Relaxed);
         })
     }
 
-    /// Running totals of the bytes that counted against the limit, and of how often replicas were held back for it.
+    /// Returns the total bytes that have counted against the limit, and the number of times that replicas were
+    /// delayed.
     pub(super) fn totals(&self) -> (u64, u64) {
         (self.bytes.load(Ordering::Relaxed), self.holds.load(Ordering::Relaxed))
     }
 }
 
-/// Whether a leader here counts, and may hold back, what it gives of a partition.
+/// Whether this broker's replica is in the topic's list of throttled leaders, so that its outgoing bytes are
+/// counted and may be delayed.
 pub(super) fn is_leader_listed(view: &View, config: &TopicConfig, partition: TopicPartition) -> bool {
     config.leader_throttled.has(partition.partition, view.id())
 }
 
-/// Whether a follower here counts, and may hold back, what it copies of a partition.
+/// Whether this broker's replica is in the topic's list of throttled followers, so that its fetches are counted
+/// and may be delayed.
 pub(super) fn is_follower_listed(view: &View, partition: TopicPartition) -> bool {
     let replica = view.partition_table().get(partition);
     replica.is_some_and(|replica| replica.config().follower_throttled.has(partition.partition, view.id()))
 }
 
-/// Whether a broker's replica is in sync, as far as is committed.
+/// Whether `broker` is in the partition's ISR according to the committed metadata.
 pub(super) fn is_in_sync(view: &View, partition: TopicPartition, broker: BrokerId) -> bool {
     view.image().partition(partition).is_some_and(|state| state.isr.contains(&broker))
 }

@@ -1,18 +1,21 @@
-//! Tells the coordinator of a transaction whether its producer's TxnOffsetCommit has reached the coordinator of the group.
+//! Lets a transaction coordinator detect whether a producer's TxnOffsetCommit has reached the group
+//! coordinator.
 //!
-//! That one asks before it stores the first offsets of a transaction. The workaround for librdkafka#5511 listens for the question, so
-//! that it leaves a producer alone that is slow and not stuck.
+//! The group coordinator queries the transaction coordinator before it stores the first offsets of a
+//! transaction. The workaround for librdkafka#5511 watches for that query, so that it does not intervene when a
+//! producer is merely slow rather than stuck.
 
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The transactional ids whose offsets are awaited. A connection has one at most.
+/// The transactional ids for which a TxnOffsetCommit is awaited, each with a flag that is set on arrival. A
+/// connection awaits at most one.
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedOffsets(Mutex<SortedMap<String, Arc<AtomicBool>>>);
 
-/// One awaited TxnOffsetCommit. Dropping it ends the wait.
+/// A handle on one awaited TxnOffsetCommit. Dropping it ends the wait.
 #[derive(Debug)]
 pub(crate) struct AwaitedCommit {
     all: Arc<AwaitedOffsets>,
@@ -21,14 +24,14 @@ pub(crate) struct AwaitedCommit {
 }
 
 impl AwaitedOffsets {
-    /// Begins to wait for the offsets of this producer.
+    /// Starts to wait for a TxnOffsetCommit from the producer with this transactional id.
     pub(crate) fn expect(self: &Arc<Self>, transactional_id: &str) -> AwaitedCommit {
         let has_arrived = Arc::new(AtomicBool::new(false));
         self.0.lock().insert(transactional_id.to_owned(), has_arrived.clone());
         AwaitedCommit { all: self.clone(), transactional_id: transactional_id.to_owned(), has_arrived }
     }
 
-    /// The coordinator of a group has got offsets from this producer.
+    /// Records that a group coordinator has received offsets from the producer with this transactional id.
     pub(crate) fn arrived(&self, transactional_id: &str) {
         if let Some(has_arrived) = self.0.lock().get(transactional_id) {
             has_arrived.store(true, Relaxed);
@@ -45,7 +48,7 @@ impl AwaitedCommit {
 impl Drop for AwaitedCommit {
     fn drop(&mut self) {
         let mut all = self.all.0.lock();
-        // A later request of the same producer may have taken its place.
+        // A later request from the same producer may have replaced this entry.
         let is_current =
             all.get(&self.transactional_id).is_some_and(|flag| Arc::ptr_eq(flag, &self.has_arrived));
         if is_current {

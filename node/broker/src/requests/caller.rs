@@ -1,4 +1,4 @@
-//! Who sends a request, and what quotas leave the client: the one place where handlers learn either.
+//! The identity and quotas of the client that sent a request. Handlers access both only through [`Caller`].
 
 use crate::requests::throttle::Throttles;
 use crate::runtime::counters::Counters;
@@ -10,37 +10,37 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The client behind a request.
+/// The client that sent a request, with access to its quotas.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Who it is, with the type of the name before it: `User:ANONYMOUS` without authentication.
+    /// The client's principal, including the type prefix. It is `User:ANONYMOUS` without authentication.
     principal: Arc<str>,
     client_id: Option<Arc<str>>,
     throttles: Arc<Throttles>,
 }
 
 impl Caller {
-    /// The client of this principal that calls itself `client_id`.
+    /// Creates a caller from its principal and the client id in its request header.
     pub fn new(principal: &Arc<str>, client_id: Option<Arc<str>>, throttles: &Arc<Throttles>) -> Self {
         Self { principal: principal.clone(), client_id, throttles: throttles.clone() }
     }
 
-    /// Who it is, as Kafka writes it.
+    /// Returns the principal in Kafka's `Type:name` format.
     pub(crate) fn principal(&self) -> &str {
         &self.principal
     }
 
-    /// The user whose quotas hold: the principal without its type.
+    /// Returns the user name under which quotas apply: the principal without its type prefix.
     pub(crate) fn user(&self) -> &str {
         self.principal.split_once(':').map_or(&*self.principal, |(_, user)| user)
     }
 
-    /// What the client calls itself, if it does.
+    /// Returns the client id, if the client sent one.
     pub const fn client_id(&self) -> Option<&Arc<str>> {
         self.client_id.as_ref()
     }
 
-    /// The same, empty if it has no name.
+    /// Returns the client id, or an empty string if the client sent none.
     pub fn name(&self) -> &str {
         self.client_id.as_deref().unwrap_or_default()
     }
@@ -49,12 +49,13 @@ impl Caller {
         Client { user: self.user(), id: self.name() }
     }
 
-    /// A node's client for its HTTP port serves many users, who were charged there. A default quota must not hold them all up.
+    /// Whether the caller is exempt from quotas. Only the internal client of a node's HTTP port is: it serves
+    /// many users, who are charged at that port, and a default quota must not throttle them all together.
     fn is_exempt(&self) -> bool {
         &*self.principal == NODE && self.name().starts_with(HTTP_CLIENT_ID)
     }
 
-    /// Counts bytes, and says how long the client is to wait.
+    /// Charges `bytes` to the client's quota and returns the throttle time.
     pub(crate) fn charge(&self, kind: QuotaKind, bytes: u64) -> Duration {
         if self.is_exempt() {
             return Duration::ZERO;
@@ -62,13 +63,14 @@ impl Caller {
         self.throttles.bytes(kind, self.client(), bytes)
     }
 
-    /// As if the bytes had not been: the answer went out without them.
+    /// Refunds bytes that were charged but then left out of the response.
     pub fn take_back(&self, kind: QuotaKind, bytes: u64) {
         self.throttles.take_back(kind, self.client(), bytes);
     }
 
-    /// Counts the records that a fetch is about to send, and says how long the client is to wait: `by_handler` at least. A
-    /// client that is to wait gets no records now. `cut` takes them out of the answer, and they do not count.
+    /// Charges the record bytes of a fetch response and returns the throttle time, which is at least
+    /// `handler_throttle`. A throttled client receives no records: `remove_records` removes them from the
+    /// response, and their bytes are refunded.
     pub(crate) fn charge_fetch(
         &self,
         bytes: usize,
@@ -86,12 +88,14 @@ impl Caller {
         throttle
     }
 
-    /// Whether the client may make so many partitions come and go now (KIP-599); if not, when.
+    /// Checks whether the client may create or delete this number of partitions now (KIP-599). The error holds
+    /// the time to wait.
     pub(crate) fn admit_mutations(&self, partitions: i32) -> Result<(), Duration> {
         self.throttles.admit_mutations(self.client(), f64::from(partitions))
     }
 
-    /// Begins to take the time of the handler, if anybody has a quota of that.
+    /// Starts to time the request's handler. Returns `None` if no request quota is configured or the caller is
+    /// exempt.
     pub fn begin(&self) -> Option<Arc<HandlerTime>> {
         let is_timed = self.throttles.are_requests_timed() && !self.is_exempt();
         is_timed.then(|| {
@@ -101,23 +105,25 @@ impl Caller {
     }
 }
 
-/// The clock on one request's handler (KIP-124).
+/// Measures the time that one request spends in its handler, for request quotas (KIP-124).
 #[derive(Debug)]
 pub struct HandlerTime {
     caller: Caller,
     began: Instant,
-    /// How long the handler took, once it has returned (0 before); the answer may come much later.
+    /// The handler's run time in nanoseconds, or 0 until the handler returns. The response may be sent much
+    /// later.
     took_ns: AtomicU64,
 }
 
 impl HandlerTime {
-    /// The handler has returned, with or without an answer.
+    /// Stops the timer when the handler returns, whether or not the response is ready.
     pub fn end(&self) {
         let took = self.caller.throttles.now().since(self.began);
         self.took_ns.store(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
     }
 
-    /// Counts the time that the request took so far: how long its client is to wait. Asked once, for the answer.
+    /// Charges the handler time so far to the client's request quota and returns the throttle time. Call it
+    /// once, for the response.
     pub fn throttle(&self) -> Duration {
         let now = self.caller.throttles.now();
         let took = match self.took_ns.load(Ordering::Relaxed) {

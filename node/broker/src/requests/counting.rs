@@ -1,5 +1,5 @@
-//! Counts the records between two offsets where offsets do not tell: compaction leaves holes, and transactions leave markers and
-//! aborted records. Only the headers of the batches tell of these.
+//! Counts the records in an offset range by scanning batch headers. Subtracting offsets is not enough where
+//! compaction has left gaps, or where transactions have left markers and aborted records.
 
 use crate::partition::Partition;
 use crate::share::RegionHeaders;
@@ -8,30 +8,31 @@ use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;
 use highwater_core::replica::AbortedBatches;
 
-/// The most bytes of the log that the count takes at a time. It reads only their headers.
+/// The maximum number of log bytes that one read plan covers. Only the batch headers in them are read.
 const STEP_BYTES: usize = 256 << 20;
 
-/// What is counted so far.
+/// Accumulates the number of consumable records over one or more offset ranges of a partition.
 #[derive(Debug, Default)]
 pub(super) struct Count {
-    /// Records that a reader would get.
+    /// The number of scanned records that a consumer would receive.
     records: i64,
-    /// Markers and aborted records.
+    /// The number of scanned transaction markers and aborted records.
     passed: i64,
-    /// Offsets that nobody has looked at.
+    /// The number of offsets that were not scanned, whose records must be estimated.
     unread: i64,
-    /// The first batch with a record that counts.
+    /// The header of the first batch that contains a consumable record.
     pub(super) first: Option<BatchHeader>,
 }
 
 impl Count {
-    /// A count that begins behind so many offsets which nobody looks at.
+    /// Creates a counter that starts with `unscanned` offsets, whose records are only estimated.
     pub(super) fn with_unread(unread: i64) -> Self {
         Self { unread, ..Self::default() }
     }
 
-    /// Counts from `first` to `last` in a partition that can be read up to `end`. `reads` says how often it may still read
-    /// from the disk; one read covers the headers of 4 KiB of the log.
+    /// Counts the records from `first` to `last` inclusive, in a partition that is readable up to `end`.
+    /// `reads_left` is the remaining budget of disk reads; one read covers the headers in 4 KiB of the log.
+    /// Offsets beyond the budget count as unscanned.
     pub(super) fn add(
         &mut self,
         partition: &Partition,
@@ -57,7 +58,8 @@ impl Count {
         self.unread += (last.0 - at.0 + 1).max(0);
     }
 
-    /// Counts from `at` up to before `until`. Answers how far it came.
+    /// Counts the records of `plan` from `offset` up to but excluding `until`. Returns the offset that the scan
+    /// reached.
     fn walk(
         &mut self,
         plan: &ReadPlan,
@@ -66,7 +68,7 @@ impl Count {
         reads: &mut usize,
     ) -> Offset {
         if plan.regions.is_empty() {
-            // Compaction has left nothing here.
+            // Compaction has removed all records in this range.
             return until;
         }
         for region in &plan.regions {
@@ -102,10 +104,12 @@ impl Count {
         }
     }
 
-    /// The records. Where the count had to stop, the rest is taken to have as large a share of markers and aborted records.
+    /// Returns the number of consumable records. Unscanned offsets are assumed to have the same proportion of
+    /// markers and aborted records as the scanned ones.
     pub(super) fn records(&self) -> i64 {
         if self.records == 0 {
-            // Nothing but aborted records so far says little of the rest, and a lag of 0 would say that nothing waits.
+            // A sample without consumable records says little about the rest, and a lag of 0 would wrongly
+            // suggest that there is no backlog.
             return self.unread;
         }
         let share = self.records as f64 / (self.records + self.passed) as f64;

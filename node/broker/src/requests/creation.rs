@@ -1,13 +1,13 @@
-//! Topics that are created because somebody asked for them: by Metadata, `__consumer_offsets` by FindCoordinator, and
-//! `__share_group_state` by the first member of a share group.
+//! Automatic topic creation. A Metadata request triggers it for ordinary topics, FindCoordinator for
+//! `__consumer_offsets`, and the first member of a share group for `__share_group_state`.
 //!
-//! ```text
-//!  client ─▶ names nobody creates yet ──CreateTopics, FindCoordinator──▶ active controller, once there is one
-//!         ◀─ the answer: when they are there, or PATIENCE is over, or at once if a controller keeps others waiting
-//! ```
+//! The broker forwards the topics whose creation is not in flight yet to the active controller, as CreateTopics
+//! or FindCoordinator, as soon as there is a controller. The client receives its response when the topics exist
+//! or after `CREATION_TIMEOUT`, or immediately if the controller is already overdue with other creations.
 //!
-//! While there is no controller a client must not wait for one: everything that it asks behind this, for the sake of healthy
-//! partitions, waits as well. It asks again, as it does on Kafka. With a controller its first answer has the leaders.
+//! While there is no controller, the client must not wait: its later requests on the connection, which may
+//! concern healthy partitions, would wait as well. The client retries, as it does with Kafka. With a
+//! controller, the first response already contains the leaders.
 
 use crate::audit::{self, Actor};
 use crate::config::HTTP_LISTENER;
@@ -32,19 +32,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long clients wait for topics that the controller creates: as long as they pause before they ask again.
+/// How long a client's request waits for the controller to create its topics. It equals the clients' usual
+/// retry backoff.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// The most topics that are under way; others are created when they are asked for again.
+/// The maximum number of topics whose creation is in flight. Further topics are created when a client requests
+/// them again.
 const UNDER_WAY_MAX: usize = 10_000;
 
+/// A client request that waits for the creation of one or more topics.
 type Waiting = Arc<Gathering<Collected<()>>>;
-/// Takes the controller's answer.
+/// The channel that receives the controller's CreateTopics response.
 type Tell = oneshot::Sender<CreateTopicsResponse>;
 
-/// On whose behalf the controller is asked: the connection, the principal, and the client's name for itself.
+/// The client on whose behalf a topic is created: its connection, principal and client id.
 pub(crate) type OnBehalf<'a> = (&'a ConnInfo, &'a str, Option<Arc<str>>);
 
-/// The topics that are being created for whoever asked for them.
+/// Creates missing topics through the controller, and tracks the creations in flight and the requests that wait
+/// for them.
 #[derive(Debug)]
 pub struct Creations {
     shell: Arc<Shell>,
@@ -55,24 +59,26 @@ pub struct Creations {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Who waits for which topic.
+    /// The requests that wait for each topic whose creation is in flight, by topic name.
     under_way: SortedMap<String, Vec<Waiting>>,
-    /// Since when nothing was heard of those under way.
+    /// When a creation last finished, or when `in_flight` last became non-empty. Wait deadlines count from this
+    /// instant.
     silent_since: Instant,
 }
 
-/// A topic with the cluster's default numbers of partitions and replicas.
+/// Returns a request entry for a topic with the cluster's default partition count and replication factor.
 fn with_defaults(name: String) -> CreatableTopic {
     CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..Default::default() }
 }
 
 impl Creations {
-    /// No topic is being created.
+    /// Creates an instance with no creation in flight.
     pub fn new(shell: Arc<Shell>, controller: Arc<ControllerCell>, forwarder: Arc<Forwarder>) -> Arc<Self> {
         Arc::new(Self { shell, controller, forwarder, state: Mutex::default() })
     }
 
-    /// Takes note of who asks for these topics. Answers which of them nobody creates yet, and until when to wait.
+    /// Marks the topics as in flight and registers `waiter` for them, unless the deadline has already passed.
+    /// Returns the topics that were not in flight before, and that deadline.
     fn begin(
         &self,
         now: Instant,
@@ -102,7 +108,8 @@ impl Creations {
         (new, until)
     }
 
-    /// These topics are there, or cannot be created.
+    /// Ends the creation of these topics, whether it succeeded or failed, and completes the requests that wait
+    /// for them.
     fn end(&self, names: &[String]) {
         let mut state = self.state.lock();
         state.silent_since = self.shell.clock.mono();
@@ -114,7 +121,8 @@ impl Creations {
         }
     }
 
-    /// Has topics created that do not exist, and calls `answer` when they do, or when the client has waited long enough.
+    /// Requests the creation of missing topics, and calls `respond` when it has finished or the wait has timed
+    /// out.
     pub(crate) fn create_then(
         self: &Arc<Self>,
         client: &OnBehalf<'_>,
@@ -137,8 +145,8 @@ impl Creations {
         waiting.start_until(Collected::new(move |_| answer()), until, &self.shell.timers);
     }
 
-    /// Has a topic created for a caller of the HTTP port, whose rights and quota the controller checks. `tell` is dropped if the
-    /// topic is under way already, or no controller answers.
+    /// Requests a topic for a caller of the HTTP port; the controller checks the caller's permissions and
+    /// quota. `response_sender` is dropped if the creation is already in flight or no controller responds.
     pub fn create_over_http(self: &Arc<Self>, principal: &str, host: IpAddr, name: String, tell: Tell) {
         let (new, _) = self.begin(self.shell.clock.mono(), Duration::ZERO, vec![name], &Gathering::new());
         if !new.is_empty() {
@@ -149,7 +157,8 @@ impl Creations {
         }
     }
 
-    /// Has the internal topics of a streams group created, unless they are under way. Nobody waits.
+    /// Requests the internal topics of a streams group, except those already in flight. Does not wait for the
+    /// result.
     pub(crate) fn create_for(self: &Arc<Self>, client: &OnBehalf<'_>, mut topics: Vec<CreatableTopic>) {
         let names = topics.iter().map(|topic| topic.name.clone()).collect();
         let (new, _) = self.begin(self.shell.clock.mono(), Duration::ZERO, names, &Gathering::new());
@@ -174,8 +183,8 @@ impl Creations {
         });
     }
 
-    /// Has a topic created that the node itself needs, with these settings beside the defaults. Whoever needs it looks for it
-    /// again.
+    /// Requests a topic that the node itself needs, with `configs` overriding the defaults. Does not wait: the
+    /// caller must check for the topic again later.
     pub(crate) fn create_topic(
         self: &Arc<Self>,
         name: &str,
@@ -200,7 +209,8 @@ impl Creations {
         self.ask(&(&here, NODE, None), &request, move |response| me.tell_outcome(&names, response));
     }
 
-    /// Asks for a topic of coordinators: whoever is the controller creates it when it is asked for one of them.
+    /// Requests a coordinator's internal topic by sending FindCoordinator, which makes the active controller
+    /// create the topic.
     fn ask_for_internal_topic(self: &Arc<Self>, client: &OnBehalf<'_>, topic: &CoordinatorTopic) {
         let CoordinatorTopic { name: topic, key_type, .. } = *topic;
         let request =
@@ -214,7 +224,8 @@ impl Creations {
         });
     }
 
-    /// Asks the active controller, now or once there is one.
+    /// Forwards `request` to the active controller, as soon as there is one, and calls `on_response` with the
+    /// result.
     fn ask<R: Request>(
         &self,
         (conn, principal, client_id): &OnBehalf<'_>,
@@ -258,16 +269,16 @@ impl Creations {
 
     fn tell_unheard(&self, topic: &str, unheard: &Unheard) {
         match unheard {
-            // Clients ask again, and so does this node then.
+            // Clients will retry, and this node then forwards the request again.
             Unheard::NotController => {}
             Unheard::Refused(why) => self.tell(topic, why),
         }
     }
 
-    /// Writes to the log why a topic that clients ask for is not there.
+    /// Logs, with a rate limit, why a topic that clients request cannot be created.
     pub(crate) fn tell(&self, topic: &str, why: &str) {
         if let Some(suppressed) = self.shell.notice_is_due(format!("topic {topic}")) {
-            tracing::warn!(topic, suppressed, "clients ask for a topic that cannot be created: {why}");
+            tracing::warn!(topic, suppressed, "clients request a topic that cannot be created: {why}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The node's fetch sessions: the lock around their list, and the lock around each one's cell.
+//! The node's fetch sessions, with one lock around the session cache and one around each session's cell.
 //!
-//! A fetch in a session takes the list's lock once, and one without a session never. Whoever holds it may take a session's lock.
-//! Nothing is locked under that one.
+//! A fetch in a session takes the cache's lock once; a sessionless fetch never takes it. Lock order: the cache,
+//! then a session. No further lock may be taken while a session's lock is held.
 
 use crate::partition::Partition;
 use highwater_core::cell::{FetchHome, FetchSessionCell, SessionLock};
@@ -13,16 +13,16 @@ use highwater_protocol::ErrorCode;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-/// A fetch that waits.
+/// A fetch request that is waiting for records.
 pub(crate) trait WaitingFetch: Send + Sync {
-    /// Its partitions have news.
+    /// Resumes the fetch because its partitions have updates.
     fn advance(&self);
 }
 
-/// Where a watch is.
+/// Identifies a registered watch by its partition and its token, so that it can be removed.
 pub(crate) type Watch = (Weak<Partition>, Token);
 
-/// Takes watches away from their partitions. No lock may be held.
+/// Removes watches from their partitions. The caller must not hold any lock.
 pub(crate) fn unwatch(watches: impl IntoIterator<Item = Watch>) {
     for (partition, token) in watches {
         if let Some(partition) = partition.upgrade() {
@@ -31,7 +31,7 @@ pub(crate) fn unwatch(watches: impl IntoIterator<Item = Watch>) {
     }
 }
 
-/// The way to one session.
+/// A shared handle to one fetch session's cell and its lock.
 #[derive(Clone, Debug)]
 pub(crate) struct Session(Arc<Mutex<FetchSessionCell<Self>>>);
 
@@ -48,7 +48,7 @@ impl SessionLock for Session {
     }
 }
 
-/// All fetch sessions of a node.
+/// The cache of all fetch sessions of a node, behind its lock.
 pub struct FetchHub {
     sessions: Mutex<Sessions<Session>>,
 }
@@ -60,12 +60,12 @@ impl fmt::Debug for FetchHub {
 }
 
 impl FetchHub {
-    /// No sessions yet. Ids follow from the seed.
+    /// Creates an empty cache. Session ids are derived from `seed`.
     pub fn new(limits: SessionsLimits, seed: u64) -> Arc<Self> {
         Arc::new(Self { sessions: Mutex::new(Sessions::new(limits, seed)) })
     }
 
-    /// How many sessions there are, and how many partitions they have together.
+    /// Returns the number of sessions and the total number of partitions in them.
     pub fn counts(&self) -> (usize, usize) {
         let sessions = self.sessions.lock();
         (sessions.len(), sessions.partitions())

@@ -1,4 +1,8 @@
-//! One answer put together from parts that come one by one, from any thread, maybe before all were asked for.
+//! Assembles one response from parts that arrive individually, from any thread, possibly before all parts were
+//! requested.
+//!
+//! A handler calls `expect_one` for each part that it requests, and then `start` or `start_until`. Each part is
+//! delivered with `complete`. The response is finished exactly once.
 
 use crate::runtime::timers::{Timed, Timers};
 use highwater_core::sync::Mutex;
@@ -6,28 +10,31 @@ use highwater_core::time::Instant;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-/// An answer that parts are added to.
+/// A response under construction, to which a [`ResponseCollector`] adds parts.
 pub(crate) trait Answer: Send + 'static {
-    /// What is added.
+    /// The type of one part of the response.
     type Contribution: Send;
 
-    /// Takes a part.
+    /// Adds a part to the response.
     fn add(&mut self, part: Self::Contribution);
 
-    /// Sends the answer: nothing is added any more.
+    /// Sends the response. No part is added afterwards.
     fn finish(self);
 }
 
-/// An answer of which parts are still to come. It leaves once: with the last part, or when its time is over.
+/// Collects the outstanding parts of a response. Finishes the response once: when the last part arrives, or at
+/// the deadline.
 pub(crate) struct Gathering<A: Answer> {
     inner: Mutex<Inner<A>>,
 }
 
 struct Inner<A: Answer> {
+    /// The number of expected parts that have not arrived yet.
     waiting: usize,
-    /// Parts that came before everybody had been asked.
+    /// The parts that arrived while `response` was `None`. Starting the collector adds them to the response.
     early: Vec<A::Contribution>,
-    /// Present from the moment everybody was asked until the answer has left.
+    /// The response under construction. It is `Some` from the start of the collector until the response is
+    /// finished.
     open: Option<A>,
 }
 
@@ -38,23 +45,24 @@ impl<A: Answer> fmt::Debug for Gathering<A> {
 }
 
 impl<A: Answer> Gathering<A> {
-    /// Nobody has been asked yet.
+    /// Creates a collector that expects no parts yet.
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self { inner: Mutex::new(Inner { waiting: 0, early: Vec::new(), open: None }) })
     }
 
-    /// One more [`Gathering::complete`] will come.
+    /// Announces one more call of [`ResponseCollector::complete`].
     pub(crate) fn expect_one(&self) {
         self.inner.lock().waiting += 1;
     }
 
-    /// Everybody has been asked: the answer leaves as soon as nothing is missing.
+    /// Supplies the response after all parts were requested. The response is finished as soon as no part is
+    /// outstanding.
     pub(crate) fn start(&self, answer: A) {
         self.open(answer);
     }
 
-    /// As [`Gathering::start`], and at `deadline` the answer leaves without the parts that are missing. Those who
-    /// will complete it keep it alive; the timer holds it weakly.
+    /// Like [`ResponseCollector::start`], but finishes the response at `deadline` without the missing parts.
+    /// The owners of the outstanding parts keep the collector alive; the timer holds only a weak reference.
     pub(crate) fn start_until(self: Arc<Self>, answer: A, deadline: Instant, timers: &Timers) {
         if self.open(answer) {
             let timed: Weak<dyn Timed> = Arc::downgrade(&(self as Arc<dyn Timed>));
@@ -62,7 +70,8 @@ impl<A: Answer> Gathering<A> {
         }
     }
 
-    /// Whether the answer waits for somebody.
+    /// Adds the early parts to `response`, and finishes it if no part is outstanding. Returns whether it still
+    /// waits for parts.
     fn open(&self, mut answer: A) -> bool {
         let mut inner = self.inner.lock();
         for part in std::mem::take(&mut inner.early) {
@@ -77,7 +86,7 @@ impl<A: Answer> Gathering<A> {
         true
     }
 
-    /// One of the parts expected. One that comes after the answer has left is dropped.
+    /// Delivers one of the expected parts. A part that arrives after the response was finished has no effect.
     pub(crate) fn complete(&self, part: A::Contribution) {
         let mut inner = self.inner.lock();
         inner.waiting -= 1;
@@ -95,7 +104,7 @@ impl<A: Answer> Gathering<A> {
 }
 
 impl<A: Answer> Timed for Gathering<A> {
-    /// The request's own time-out: the answer leaves without the parts that are missing.
+    /// Handles the request's timeout by finishing the response without the missing parts.
     fn due(&self, _at: Instant) {
         let open = self.inner.lock().open.take();
         if let Some(answer) = open {
@@ -104,14 +113,14 @@ impl<A: Answer> Timed for Gathering<A> {
     }
 }
 
-/// A list of parts, handed over whole.
+/// A [`PartialResponse`] that concatenates its parts and passes the complete list to a callback.
 pub(crate) struct Collected<T> {
     parts: Vec<T>,
     then: Box<dyn FnOnce(Vec<T>) + Send>,
 }
 
 impl<T> Collected<T> {
-    /// Calls `then` with all parts.
+    /// Creates an empty list that calls `on_complete` with all parts when it is finished.
     pub(crate) fn new(then: impl FnOnce(Vec<T>) + Send + 'static) -> Self {
         Self { parts: Vec::new(), then: Box::new(then) }
     }
@@ -129,8 +138,8 @@ impl<T: Send + 'static> Answer for Collected<T> {
     }
 }
 
-/// Waits for so many parts beside those that are there already, and calls `then` with all of them. Without any to
-/// wait for that is at once.
+/// Returns a collector that waits for `missing` parts in addition to `parts`, and then calls `on_complete` with
+/// all of them. If `missing` is 0, the call happens immediately.
 pub(crate) fn collect<T: Send + 'static>(
     missing: usize,
     parts: Vec<T>,
@@ -185,7 +194,7 @@ mod tests {
         gathering.complete(vec![1]);
         gathering.expect_one();
         gathering.start(Collected { parts: vec![0], then: Box::new(teller(&told)) });
-        assert_eq!(said(&told), None, "one is missing");
+        assert_eq!(said(&told), None, "one part is outstanding");
         gathering.complete(vec![2]);
         assert_eq!(said(&told), Some(vec![0, 1, 2]));
     }

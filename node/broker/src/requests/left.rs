@@ -1,5 +1,7 @@
-//! What a partition has left for whoever has read a part of it. Every lag that this node tells comes from here: those of its
-//! metrics, those that the command line and the page ask for with ListOffsets, and those of DescribeShareGroupOffsets.
+//! Computes a group's backlog in a partition: the number of unfinished records and the timestamp of the oldest.
+//!
+//! Every lag that this node reports comes from here: in metrics, in the ListOffsets queries of the command line
+//! and the web UI, and in DescribeShareGroupOffsets.
 
 use crate::partition::{Partition, Shell};
 use crate::requests::counting::Count;
@@ -19,26 +21,28 @@ use highwater_tier::cold::{Goal, Unread};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// In compacted topics, and among transactions, one question reads the headers of batches so often, however many partitions it
-/// names: others wait meanwhile. What lies behind is estimated.
+/// The budget of batch header reads for one backlog query, over all its partitions. Only compacted and
+/// transactional partitions need such reads. The budget limits how long other queries wait; records beyond it
+/// are estimated.
 pub(crate) const BATCHES_ASKED_MAX: usize = 20_000;
-/// A partition gets one in so many of the reads that are left.
+/// One partition may use the query's remaining header reads divided by this number.
 const READS_SHARE: usize = 4;
-/// And so many at least, for an estimate.
+/// The minimum number of header reads for each partition, so that there is always a sample for an estimate.
 const READS_MIN: usize = 3;
-/// One question names so many partitions.
+/// The maximum number of partitions in one backlog query to a leader.
 const ASKED_AT_ONCE_MAX: usize = 10_000;
-/// How long leaders are waited for: somebody looks at a screen.
+/// How long a backlog query waits for the partition leaders. It is short because a user is typically waiting
+/// for the result.
 const LEADERS_MAX: Duration = Duration::from_secs(2);
 
-/// What a partition has left of what somebody is not done with. Records that were deleted are left to nobody. May take as long as
-/// a disk takes. `batches` is what is left of [`BATCHES_ASKED_MAX`].
+/// Computes the backlog of the `unfinished` offsets in a partition. Deleted records do not count. May block on
+/// the disk. `read_budget` is the remainder of [`HEADER_READS_MAX`].
 ///
-/// The time of a cold record comes from the list of pieces. While that is being loaded, the time is unknown, and the goal of that
-/// read comes with the answer.
+/// The timestamp of a record in tiered storage comes from the manifest. While the manifest is not loaded, the
+/// timestamp is `None`, and the result includes the cold read goal that the caller can wait for.
 ///
 /// # Errors
-/// The partition cannot be read here.
+/// The partition cannot be read on this broker.
 pub(crate) fn left(
     partition: &Partition,
     undone: &Undone,
@@ -60,7 +64,8 @@ pub(crate) fn left(
     })
 }
 
-/// What is left from `first` on. Nobody reads the `cold_offsets` before it: they are taken to be like those on the disk.
+/// Computes the backlog from `first` on in the local log. The `cold_offsets` earlier offsets in tiered storage
+/// are not read; they are assumed to have the same density of records as the local ones.
 fn left_on_disk(
     partition: &Partition,
     undone: &Undone,
@@ -84,18 +89,20 @@ fn left_on_disk(
     Left { end, records, written: oldest.map(written_at) }
 }
 
-/// Looks at what is left in partitions that this broker leads.
+/// A time-sliced task that computes the backlogs of partitions that this broker leads, one partition per step.
 pub(crate) struct LeftHere<F> {
     view: Arc<View>,
     asked: Vec<(TopicPartition, Undone)>,
-    /// Of the first ones that were asked for; `None` where another broker leads.
+    /// The backlogs computed so far, in the order of `requested`. `None` if this broker does not lead the
+    /// partition or cannot read it.
     found: Vec<Option<Left>>,
     batches: usize,
     then: F,
 }
 
 impl<F: FnOnce(Vec<Option<Left>>) + Send + 'static> LeftHere<F> {
-    /// Begins to look. `then` gets the answers in order.
+    /// Submits the scan to the node's read pool. `on_complete` receives the backlogs in the order of
+    /// `requested`.
     pub(crate) fn look(shell: Arc<Shell>, view: Arc<View>, asked: Vec<(TopicPartition, Undone)>, then: F) {
         let found = Vec::with_capacity(asked.len());
         shell.reads.submit(Self { view, asked, found, batches: BATCHES_ASKED_MAX, then });
@@ -124,13 +131,14 @@ impl<F: FnOnce(Vec<Option<Left>>) + Send + 'static> Steps for LeftHere<F> {
     }
 
     fn finish(self, outcome: Result<(), Unfinished>) {
-        assert_eq!(outcome, Ok(()), "reads have no bounds");
+        assert_eq!(outcome, Ok(()), "the read pool has no limits");
         (self.then)(self.found);
     }
 }
 
-/// Asks the leaders of partitions, which may be this broker, what is left there. `then` gets the answers in the same order; `None`
-/// where there is no leader, or nothing is heard of it.
+/// Queries the leaders of the `requested` partitions, possibly including this broker, for their backlogs.
+/// `on_complete` receives them in the same order, with `None` where there is no leader or the leader did not
+/// reply in time.
 pub fn ask_left(
     states: &ShareStates,
     (view, shell): (&View, &Shell),
@@ -165,7 +173,8 @@ pub fn ask_left(
     gathering.start_until(answer, shell.clock.mono() + LEADERS_MAX, &shell.timers);
 }
 
-/// What a leader has answered. One of the first release of share groups tells only how far partitions can be read.
+/// Extracts the backlogs from a leader's reply; the list is empty after an error. A leader that runs the first
+/// release with share groups reports only end offsets, from which the backlogs are estimated.
 fn heard(asked: &[(TopicPartition, Undone)], answer: Result<ShareAnswer, ErrorCode>) -> Vec<Option<Left>> {
     match answer {
         Ok(ShareAnswer::Left(left)) => left,
@@ -181,15 +190,16 @@ fn heard(asked: &[(TopicPartition, Undone)], answer: Result<ShareAnswer, ErrorCo
     }
 }
 
-/// Whether some offsets may stand for no record that a reader gets. A partition forgets producers that have been silent for long,
-/// so the first batch has a say, too.
+/// Whether some offsets may have no consumable record, because of compaction or transactions. A partition
+/// expires idle producers, so the function also checks whether the `first` batch is transactional.
 fn has_gaps(partition: &Partition, first: Option<&BatchHeader>) -> bool {
     partition.config().cleanup_policy.compact
         || first.is_some_and(|batch| batch.attributes.is_transactional())
         || partition.inspect(|replica, _| replica.producers().has_ended_transactions()).unwrap_or(false)
 }
 
-/// The first batch from an offset on. The partition is not locked while it is looked for.
+/// Returns the header of the first batch at or after offset `from`. The partition is not locked during the
+/// search.
 pub(crate) fn batch_from(partition: &Partition, mut from: Offset) -> Option<BatchHeader> {
     loop {
         match partition.with_log(|log| log.search(from)).ok()??.run().ok()? {
@@ -199,7 +209,7 @@ pub(crate) fn batch_from(partition: &Partition, mut from: Offset) -> Option<Batc
     }
 }
 
-/// When the first record of a batch was written.
+/// Returns the timestamp of the first record of a batch.
 fn written_at(batch: BatchHeader) -> Timestamp {
     match batch.attributes.timestamp_type() {
         TimestampType::LogAppendTime => batch.max_timestamp,

@@ -1,12 +1,12 @@
-//! Many partitions in one line for the operator: how many, and the names of the first few.
+//! Formats a set of partitions for one log line: their number, and the names of the first few.
 
 use highwater_core::ids::PartitionIndex;
 use std::fmt;
 
-/// How many partitions a line names.
+/// The maximum number of partition names in one log line.
 const NAMES_MAX: usize = 3;
 
-/// Partitions that one line is about.
+/// A set of partitions for a log line. Displays as their number and the names of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
     count: usize,
@@ -14,7 +14,7 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Adds one. Of those that are named, the same again is one still.
+    /// Adds a partition. Duplicates are detected only among the first few, whose names are stored.
     pub(crate) fn add(&mut self, topic: &str, partition: PartitionIndex) {
         let name = format!("{topic}-{}", partition.0);
         if self.first.contains(&name) {
@@ -26,7 +26,7 @@ impl Listing {
         }
     }
 
-    /// Whether there is nothing to tell.
+    /// Whether no partition was added.
     pub(crate) const fn is_empty(&self) -> bool {
         self.count == 0
     }

@@ -1,4 +1,5 @@
-//! What request handlers share: who asks, quotas, fetch sessions, answers in parts.
+//! Components that the request handlers share: the caller's identity, quotas, fetch sessions, automatic topic
+//! creation, and responses that are assembled from parts.
 
 pub(crate) mod awaited_offsets;
 pub mod caller;

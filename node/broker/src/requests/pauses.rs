@@ -1,7 +1,9 @@
-//! Until when callers of the HTTP port wait for their quotas. Muting a connection would not slow them down, since they open another.
+//! Tracks how long callers of the HTTP port must pause because of their quotas. Muting a connection would not
+//! slow them down, since they can open another.
 //!
-//! All keys of a user share its quota, and each may use a quarter. What a key takes beyond its burst is an overdraft: it reaches the
-//! user's rate only as the key pays it off, so one large request does not lock out the other keys.
+//! A user's tokens can be bound to keys. All keys of a user share the user's quota, and each key may use a
+//! quarter of it. Usage beyond a key's burst allowance is an overdraft, which counts against the user's rate
+//! only gradually, as the key pays it off. One large request therefore does not lock out the other keys.
 
 use crate::security::HTTP_CLIENT_ID;
 use highwater_core::config::QuotaWindow;
@@ -12,18 +14,19 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Debts that are paid are forgotten so often.
+/// The interval at which the entries of paid-off debts are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const DEBT_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The number of keys that it takes to use up a quota.
+/// The number of token keys that together can exhaust a user's quota. Each key may use one such share.
 const SHARES: u8 = 4;
 
-/// Who is charged. Many strangers may hold tokens of one principal, each bound to another key.
+/// The account to which an HTTP request's quota usage is charged. Many unrelated clients may hold tokens of one
+/// principal, each bound to a different key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Payer {
-    /// Such as `User:ada`.
+    /// The caller's principal, such as `User:ada`.
     pub principal: Arc<str>,
-    /// The key of a bound token.
+    /// The key to which the caller's token is bound, if any.
     pub key: Option<Arc<str>>,
 }
 
@@ -37,14 +40,16 @@ impl Payer {
     }
 }
 
+/// The quota debts of HTTP users and their token keys, which determine how long each must pause.
 #[derive(Debug)]
 pub(super) struct Pauses {
     table: Arc<QuotaTable>,
-    /// How far a key may be ahead of its share: as far as a Kafka client's first burst.
+    /// How much debt, measured as time, a key may have before it must pause. Matches the initial burst allowed
+    /// to a Kafka client.
     burst: Duration,
-    /// When each payer's debt is paid.
+    /// The instant at which each payer's debt will be paid off.
     ends: SortedMap<(QuotaKind, Payer), Instant>,
-    /// By user: the spans of time in which its keys pay off what its rate has not counted yet.
+    /// For each user, the time spans in which its keys pay off usage that the user's rate has not counted yet.
     overdrafts: SortedMap<(QuotaKind, Payer), Vec<Range<Instant>>>,
     swept_at: Instant,
 }
@@ -68,9 +73,10 @@ impl Pauses {
         self.overdrafts.clear();
     }
 
-    /// `wait` follows from the rate that the user shares with its Kafka clients.
+    /// Pauses the payer's user, including all its keys, for `wait`. The wait results from the rate that the
+    /// user shares with its Kafka clients.
     pub(super) fn pause_user(&mut self, now: Instant, kind: QuotaKind, payer: &Payer, wait: Duration) {
-        // As in Kafka, handler time leaves no lasting debt.
+        // As in Kafka, the pause for handler time is capped, so it leaves no lasting debt.
         let wait = if kind == QuotaKind::Request { wait.min(Duration::from_secs(1)) } else { wait };
         if !wait.is_zero() {
             let end = self.end(now, kind, &payer.user());
@@ -78,7 +84,8 @@ impl Pauses {
         }
     }
 
-    /// Charges the payer's key, if it has one. Returns the amount that its user's rate counts now.
+    /// Charges `amount` to the payer's key, if it has one. Returns the amount to record against the user's rate
+    /// now.
     pub(super) fn charge(&mut self, now: Instant, kind: QuotaKind, payer: &Payer, amount: f64) -> f64 {
         let Client { user, id } = payer.client();
         let Some(limit) = self.table.limit(kind, user, id) else { return amount };
@@ -106,7 +113,8 @@ impl Pauses {
         }
     }
 
-    /// For how long the user's keys have paid since the last call, within the time that a rate remembers.
+    /// Advances the user's overdrafts to `now`. Returns the total time for which its keys have paid since the
+    /// last call, counting only time within the rate's window.
     fn settle(&mut self, now: Instant, kind: QuotaKind, payer: &Payer) -> Duration {
         let Some(spans) = self.overdrafts.get_mut(&(kind, payer.user())) else { return Duration::ZERO };
         let mut paid = Duration::ZERO;

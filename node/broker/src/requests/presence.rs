@@ -1,4 +1,5 @@
-//! Which brokers clients are told of, over time: whether this one serves them yet, and since when others are away.
+//! Tracks the availability of brokers for the metadata sent to clients: whether this broker serves clients yet,
+//! and since when other brokers have been inactive.
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
@@ -9,25 +10,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// What a node remembers of the brokers that come and go.
+/// A node's record of when brokers became inactive or active again, and of whether it has been unfenced itself.
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
     is_let_in: AtomicBool,
     departures: Mutex<Departures>,
-    /// Each connection on which librdkafka 2.10 or later has fetched holds a clone.
+    /// A counter in the form of a reference count: each connection on which librdkafka 2.10 or later has
+    /// fetched holds a clone.
     librdkafka_readers: Arc<()>,
 }
 
 #[derive(Debug, Default)]
 struct Departures {
-    /// The registered brokers that are not active, and when this process first saw them so.
+    /// The registered brokers that are inactive, each with the instant at which this process first saw it
+    /// inactive.
     away_since: SortedMap<BrokerId, Instant>,
     latest: Option<Instant>,
     latest_return: Option<Instant>,
 }
 
 impl Presence {
-    /// Takes note of metadata before they are published. `is_own_active` says that they show this process as an active broker.
+    /// Records the broker states in `image`, before the image is published. `is_self_active` is `true` if the
+    /// image shows this process as an active broker.
     pub(crate) fn note(&self, now: Instant, image: &MetadataImage, is_own_active: bool) {
         let was_let_in = self.is_let_in();
         if !was_let_in && !is_own_active {
@@ -38,28 +42,29 @@ impl Presence {
         self.is_let_in.store(true, Ordering::Release);
     }
 
-    /// Whether the controller has let this process in. Until then its metadata may be as old as its disk. It stays true if the broker
-    /// is fenced later.
+    /// Whether the controller has ever unfenced this process. Until then its metadata may be as stale as the
+    /// copy on its disk. Stays `true` if the broker is fenced later.
     pub(crate) fn is_let_in(&self) -> bool {
         self.is_let_in.load(Ordering::Acquire)
     }
 
-    /// The brokers that have been away for less than `time`.
+    /// Returns the inactive brokers that became inactive less than `time` ago.
     pub(crate) fn away_for_less_than(&self, time: Duration, now: Instant) -> Vec<BrokerId> {
         self.departures.lock().away_for_less_than(time, now)
     }
 
-    /// When a broker last left the active ones, even if it is back.
+    /// Returns when any broker last became inactive, even if it has since returned.
     pub(crate) fn latest_departure(&self) -> Option<Instant> {
         self.departures.lock().latest
     }
 
-    /// When a broker last became active again. The start of this process counts, since it cannot know what happened before.
+    /// Returns when any broker last became active again. The start of this process counts as a return, since
+    /// earlier events are unknown.
     pub(crate) fn latest_return(&self) -> Option<Instant> {
         self.departures.lock().latest_return
     }
 
-    /// Counts a consumer of librdkafka until the result is dropped.
+    /// Counts a librdkafka consumer until the returned handle is dropped.
     pub(crate) fn count_librdkafka_reader(&self) -> Arc<()> {
         self.librdkafka_readers.clone()
     }
@@ -70,10 +75,10 @@ impl Presence {
 }
 
 impl Departures {
-    /// `brokers` are all that are registered, and whether each is active.
+    /// Updates the departures from `brokers`, which maps every registered broker to whether it is active.
     fn note(&mut self, now: Instant, brokers: SortedMap<BrokerId, bool>, is_first: bool) {
         if is_first && brokers.len() > 1 {
-            // The others have told their clients that this broker was away.
+            // The other brokers have reported this broker to their clients as offline.
             self.latest = Some(now);
         }
         if is_first || self.away_since.keys().any(|id| brokers.get(id) == Some(&true)) {

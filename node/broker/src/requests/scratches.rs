@@ -1,18 +1,20 @@
-//! Memory for checking compressed batches, kept from request to request.
+//! A pool of scratch memory for validating compressed batches, reused across requests.
 //!
-//! A zstd decoder allocates megabytes before its first byte. One for each connection would cost that much for every idle
-//! producer, so the node lends them out. It never has more than it has threads that check at the same moment.
+//! A zstd decoder allocates megabytes up front. One decoder per connection would cost that much for every idle
+//! producer, so the node pools them. The pool never grows beyond the number of threads that validate
+//! concurrently.
 
 use bytes::Bytes;
 use highwater_core::batch::{BatchError, Rules, Scratch, ValidBatch, validate_borrowing};
 use highwater_core::sync::Mutex;
 
-/// Those that nobody uses now.
+/// A pool of idle scratch buffers and decoders for validating compressed batches.
 #[derive(Debug, Default)]
 pub(crate) struct Scratches(Mutex<Vec<Scratch>>);
 
 impl Scratches {
-    /// Checks a produced batch. No lock is held meanwhile, and a plain batch takes none.
+    /// Validates a produced batch. The pool's lock is not held during validation, and an uncompressed batch
+    /// never takes it.
     pub(crate) fn validate(&self, bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
         let mut lent = None;
         let checked =

@@ -1,6 +1,7 @@
-//! Client quotas in force (KIP-13, KIP-219, KIP-546): measures what clients use and says how long to mute them.
+//! Enforces client quotas (KIP-13, KIP-219, KIP-546): measures each client's usage and computes how long to
+//! mute it.
 //!
-//! Without any quota set, which is the rule, a request costs one relaxed load here and no lock.
+//! In the usual case without any quota, a request costs one relaxed atomic load here and takes no lock.
 
 use super::pauses::{Pauses, Payer};
 use crate::runtime::clock::Clock;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// All quotas of a node.
+/// The client quotas of a node, with the measured usage of each client.
 #[derive(Debug)]
 pub struct Throttles {
     clock: Clock,
@@ -25,7 +26,7 @@ pub struct Throttles {
 }
 
 impl Throttles {
-    /// The quotas of the image.
+    /// Creates the throttles with the quotas in `image`.
     pub fn new(clock: Clock, config: &BrokerConfig, image: &MetadataImage) -> Self {
         let quotas = Mutex::new(Quotas::new(config.quota_window, config.controller_quota_window));
         let (are_any, are_requests_timed) = (AtomicBool::new(false), AtomicBool::new(false));
@@ -40,7 +41,7 @@ impl Throttles {
         throttles
     }
 
-    /// Takes the limits of a newer image.
+    /// Applies the quotas of a newer image, and ends all pauses of HTTP callers.
     pub fn configure(&self, image: &MetadataImage) {
         let table = Arc::new(QuotaTable::new(image.quotas()));
         self.are_any.store(!table.is_empty(), Ordering::Relaxed);
@@ -49,7 +50,7 @@ impl Throttles {
         self.pauses.lock().start_over(table);
     }
 
-    /// The time of this node.
+    /// Returns the node's monotonic time.
     pub fn now(&self) -> Instant {
         self.clock.mono()
     }
@@ -58,25 +59,25 @@ impl Throttles {
         self.are_any.load(Ordering::Relaxed)
     }
 
-    /// Counts bytes, and says how long the client is to wait.
+    /// Charges `bytes` to the client's quota and returns the throttle time.
     pub fn bytes(&self, kind: QuotaKind, client: Client<'_>, bytes: u64) -> Duration {
         if !self.are_any() {
             return Duration::ZERO;
         }
-        // Rates are of bytes a second: 2^53 of them are counted exactly.
+        // Rates are in bytes per second, and `f64` represents up to 2^53 bytes exactly.
         #[allow(clippy::cast_precision_loss, reason = "see above")]
         let amount = bytes as f64;
         self.quotas.lock().record(self.now(), kind, client, amount)
     }
 
-    /// As if the bytes had not been: the answer went out without them.
+    /// Refunds bytes that were charged but then left out of the response.
     pub fn take_back(&self, kind: QuotaKind, client: Client<'_>, bytes: u64) {
         #[allow(clippy::cast_precision_loss, reason = "as in bytes")]
         let amount = bytes as f64;
         self.quotas.lock().unrecord(self.now(), kind, client, amount);
     }
 
-    /// Counts what a caller of the HTTP port has used, in the unit of its quota.
+    /// Charges the usage of a caller of the HTTP port. `amount` is in the unit of the quota `kind`.
     pub fn charge_over_http(&self, kind: QuotaKind, payer: &Payer, amount: f64) {
         if !self.are_any() {
             return;
@@ -87,12 +88,14 @@ impl Throttles {
         self.pauses.lock().pause_user(now, kind, payer, wait);
     }
 
-    /// How long that caller waits before it does more of this kind. A change of quotas ends the pause.
+    /// Returns how long an HTTP caller must pause before its next request under the quota `kind`. A change of
+    /// quotas ends the pause.
     pub fn pause_left(&self, kind: QuotaKind, payer: &Payer) -> Duration {
         if self.are_any() { self.pauses.lock().left(self.now(), kind, payer) } else { Duration::ZERO }
     }
 
-    /// Counts a new connection of an address; one that comes too soon is to be closed after the time in the error.
+    /// Counts a new connection from `address`. If the address exceeds its connection rate, the error holds the
+    /// delay after which the connection must be closed.
     pub fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
         if !self.are_any() {
             return Ok(());
@@ -100,17 +103,19 @@ impl Throttles {
         self.quotas.lock().admit_connection(self.now(), address)
     }
 
-    /// Whether anybody has a limit of handler time (`request_percentage`): only then requests are timed.
+    /// Whether any quota on handler time (`request_percentage`) is configured. Requests are timed only in that
+    /// case.
     pub fn are_requests_timed(&self) -> bool {
         self.are_requests_timed.load(Ordering::Relaxed)
     }
 
-    /// Counts the time a request took of its handler.
+    /// Charges a request's handler time to the client's quota and returns the throttle time.
     pub fn request(&self, client: Client<'_>, took: Duration) -> Duration {
         self.quotas.lock().record_request(self.now(), client, took)
     }
 
-    /// Whether a client may make so many partitions come and go now (KIP-599); if not, when.
+    /// Checks whether a client may create or delete this number of partitions now (KIP-599). The error holds
+    /// the time to wait.
     pub(crate) fn admit_mutations(&self, client: Client<'_>, partitions: f64) -> Result<(), Duration> {
         if !self.are_any() {
             return Ok(());

@@ -1,7 +1,9 @@
-//! Work that may block on a device: on threads of its own in a real node, on tasks in the simulator.
+//! Background workers for work that may block on a device. They run on dedicated threads in production, and on
+//! tasks in the simulator.
 //!
-//! A [`Worker`] does a turn, says how long it would rest, and is woken early by its [`Bell`]. Whether a turn runs
-//! on a thread or a task makes no difference to it, so the same workers run in both.
+//! A [`Worker`] runs once, returns how long it wants to sleep, and can be woken earlier by its
+//! [`WorkerNotifier`]. It does not depend on whether it runs on a thread or a task, so both environments use
+//! the same workers.
 
 use super::clock::Clock;
 use highwater_core::sync::{Condvar, Mutex};
@@ -11,23 +13,25 @@ use std::thread;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Threads that wait for a device side by side.
+/// The maximum number of threads that [`for_each`] uses for concurrent blocking work.
 const SIDE_BY_SIDE_MAX: usize = 32;
 
-/// A thread that is rung for does not run at once; what others do meanwhile is what the simulator is for.
+/// The delays that a worker on a task cycles through before each run. They simulate that a notified thread is
+/// not scheduled at once, so that the simulator exercises what other work does in the meantime.
 const SCHEDULING_DELAYS_MS: [u64; 5] = [12, 1, 4, 1, 1];
 
-/// A job that is done in turns.
+/// A background job that is run repeatedly, and sleeps between runs.
 pub trait Worker: Send + Sync + 'static {
-    /// Does what there is to do, and tells how long to rest if nobody rings; `None` rests until somebody does.
+    /// Does the pending work, and returns how long to sleep unless notified. `None` sleeps until the next
+    /// notification.
     fn turn(&self) -> Option<Duration>;
 }
 
-/// Wakes one worker. A ring that nobody waits for is remembered.
+/// Wakes one background worker. A notification is remembered if the worker is not currently sleeping.
 #[derive(Clone, Debug, Default)]
 pub struct Bell(Arc<Rings>);
 
-/// A bell that does not outlive its node.
+/// A weak reference to a [`WorkerNotifier`], which does not keep the notifier alive after its node has stopped.
 #[derive(Debug)]
 pub(super) struct WeakBell(Weak<Rings>);
 
@@ -39,12 +43,12 @@ struct Rings {
 }
 
 impl Bell {
-    /// A bell that has not rung.
+    /// Creates a notifier without a pending notification.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Wakes the worker, now or when it next rests.
+    /// Wakes the worker, or makes its next sleep return immediately.
     pub(crate) fn ring(&self) {
         let had_rung = std::mem::replace(&mut *self.0.has_rung.lock(), true);
         if !had_rung {
@@ -70,23 +74,24 @@ impl Bell {
 }
 
 impl WeakBell {
-    /// Rings, and tells whether the bell is still there.
+    /// Notifies the worker. Returns `false` if the notifier has been dropped.
     pub(super) fn ring(&self) -> bool {
         self.0.upgrade().map(Bell).inspect(Bell::ring).is_some()
     }
 }
 
-/// What a node's workers run on.
+/// Selects whether a node's background workers run on threads or on async tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workers {
-    /// A thread each.
+    /// Each worker has a dedicated thread.
     Threads,
-    /// Tasks of the current runtime, for a disk that never blocks. The simulator has no threads.
+    /// Each worker is a task of the current runtime. For the simulator, which has no threads and whose disk
+    /// never blocks.
     Tasks,
 }
 
 impl Workers {
-    /// Starts a worker whose rests pass on `clock`.
+    /// Starts a worker. Time that `clock` skips also ends the worker's sleep.
     pub fn start(self, clock: &Clock, name: &str, worker: Arc<dyn Worker>, bell: &Bell) -> Running {
         clock.wakes(bell);
         match self {
@@ -95,7 +100,7 @@ impl Workers {
         }
     }
 
-    /// Does `work` for each of `items`, side by side if there are threads.
+    /// Calls `work` for each of `items`: concurrently with threads, sequentially with tasks.
     pub fn for_each<T: Sync>(self, items: &[T], work: impl Fn(&T) + Sync) {
         match self {
             Self::Threads => for_each(items, work),
@@ -103,7 +108,8 @@ impl Workers {
         }
     }
 
-    /// Cores that may wait for clients while others work. None without threads, where waiting awake is waiting for ever.
+    /// Returns the number of cores that may busy-poll for clients while the others work. It is 0 with tasks,
+    /// where busy-polling would never end.
     pub(crate) fn spare_cores(self) -> usize {
         match self {
             Self::Threads => thread::available_parallelism().map_or(0, |cores| cores.get() / 2),
@@ -112,7 +118,7 @@ impl Workers {
     }
 }
 
-/// A running worker.
+/// A handle to a running background worker, used to stop it.
 #[derive(Debug)]
 pub struct Running(On);
 
@@ -123,13 +129,13 @@ enum On {
 }
 
 impl Running {
-    /// Ends the worker after its present turn. A real thread is waited for.
+    /// Stops the worker after its current run. Joins the worker's thread, if it has one.
     pub fn stop(self) {
         match self.0 {
             On::Thread { thread, stopping, bell } => {
                 stopping.store(true, Ordering::Release);
                 bell.ring();
-                // A panic in a worker was printed by its own thread; there is nothing to add here.
+                // The worker's thread has already printed any panic, so the error is ignored.
                 let _ = thread.join();
             }
             On::Task(task) => task.abort(),
@@ -137,7 +143,8 @@ impl Running {
     }
 }
 
-/// Does `work` for each of `items` on threads, of which several may wait for a device at once. Returns when all is done.
+/// Calls `work` for each of `items` on several threads, so that multiple calls can block on a device at once.
+/// Returns when all calls have finished.
 pub fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
     let take = || {
@@ -153,7 +160,7 @@ pub fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
     });
 }
 
-/// Starts a worker on a thread. `name` is what an operator sees in a list of threads (15 bytes at most).
+/// Starts a worker on its own thread. `name` is the thread name that operators see, and is limited to 15 bytes.
 pub fn start(name: &str, worker: Arc<dyn Worker>, bell: &Bell) -> Running {
     let stopping = Arc::new(AtomicBool::new(false));
     let (stop, own) = (stopping.clone(), bell.clone());
@@ -165,7 +172,7 @@ pub fn start(name: &str, worker: Arc<dyn Worker>, bell: &Bell) -> Running {
     let thread = thread::Builder::new()
         .name(name.to_owned())
         .spawn(body)
-        .expect("the operating system gives a node its few threads at the start");
+        .expect("failed to spawn a worker thread at startup");
     Running(On::Thread { thread, stopping, bell: bell.clone() })
 }
 

@@ -1,20 +1,22 @@
-//! The short lock around a machine and its log, and the rule that nobody holds two of them.
+//! The short-lived lock around a state machine and its log. A thread may hold only one such lock at a time.
 //!
-//! A cell's lock is held for one batch of inputs and the storage effects that follow, never across an await
-//! and never together with another cell's: whatever concerns another cell is an effect, delivered after
-//! unlocking. Debug and simulation builds assert it; a release build pays nothing.
+//! A cell's lock is held for one batch of inputs and the resulting storage effects. It is never held across an
+//! await or together with another cell's lock: anything that concerns another cell is an effect, delivered
+//! after unlocking. Debug and simulation builds assert this; release builds omit the check.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard};
 
+/// The mutex around a cell. A panic while it is held makes all later attempts to lock it fail with
+/// [`CellPoisoned`].
 pub struct CellLock<T> {
     inner: Mutex<T>,
-    /// Whether the node goes on without this cell.
+    /// Whether the node can continue without this cell after a panic in it.
     is_spare: bool,
 }
 
-/// A held cell. Cannot live across an await: it is not `Send`.
+/// The guard of a locked cell. It is not `Send`, so it cannot be held across an await.
 #[derive(Debug)]
 pub struct Held<'a, T> {
     guard: MutexGuard<'a, T>,
@@ -22,27 +24,27 @@ pub struct Held<'a, T> {
     _vital: Option<vital::Vital>,
 }
 
-/// A step of this cell's machine panicked, so its state cannot be trusted any more. The cell is offline; the
-/// rest of the node is not.
+/// The error from locking a cell in which an earlier step panicked, so that its state can no longer be trusted.
+/// The cell is offline, while the rest of the node continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a step of this partition panicked earlier; it stays offline until the node restarts")]
 pub struct CellBroken;
 
 impl<T> CellLock<T> {
-    /// A lock around something that the node cannot do without.
+    /// Creates the lock of an essential cell, without which the node cannot continue.
     pub const fn new(value: T) -> Self {
         Self { inner: Mutex::new(value), is_spare: false }
     }
 
-    /// A lock around one of many: a panic takes this cell offline, and the node goes on with the others.
+    /// Creates the lock of a nonessential cell, such as a partition. A panic takes only this cell offline.
     pub(crate) const fn spare(value: T) -> Self {
         Self { inner: Mutex::new(value), is_spare: true }
     }
 
-    /// Waits for the cell.
+    /// Blocks until the cell is locked.
     ///
     /// # Errors
-    /// [`CellBroken`] once a holder has panicked.
+    /// [`CellPoisoned`] if a thread has panicked while it held the lock.
     pub fn lock(&self) -> Result<Held<'_, T>, CellBroken> {
         let mark = mark::Mark::take();
         let guard = self.inner.lock().map_err(|_| CellBroken)?;
@@ -70,18 +72,20 @@ impl<T> DerefMut for Held<'_, T> {
     }
 }
 
-/// Whether this thread holds a cell that the node cannot do without: a panic now ends the node.
+/// Whether this thread holds the lock of an essential cell, in which case a panic must stop the node.
 pub fn holds_vital() -> bool {
     vital::is_held()
 }
 
-/// Asserts in a debug build that this thread holds a cell. For work whose order is that of the cell's steps.
+/// Asserts in debug builds that this thread holds a cell's lock. Used for work that must happen in the order of
+/// the cell's steps.
 #[track_caller]
 pub(crate) fn assert_held(what: &str) {
     assert!(mark::is_held() != Some(false), "{what} after the unlock, where another thread can overtake");
 }
 
-/// Has this thread call `pause` after each unlock, so that a test lets other threads overtake it. Only a debug build calls it.
+/// Makes this thread call `pause` after each unlock, so that a test can let other threads overtake it. Has no
+/// effect in release builds.
 pub fn pause_after_unlocks(pause: fn()) {
     mark::pause_with(pause);
 }
@@ -90,11 +94,12 @@ mod vital {
     use std::cell::Cell;
 
     thread_local! {
-        /// Not state of a node either.
+        /// Whether this thread holds the lock of an essential cell. It is thread-local, and is not part of any
+        /// node's state.
         static HELD: Cell<bool> = const { Cell::new(false) };
     }
 
-    /// Proof that this thread holds such a cell.
+    /// Marks this thread as holding the lock of an essential cell, until it is dropped.
     #[derive(Debug)]
     pub(super) struct Vital(());
 
@@ -121,7 +126,8 @@ mod mark {
     use std::cell::Cell;
 
     thread_local! {
-        /// Whether this thread holds a cell. Not state of a node: it is empty between any two steps.
+        /// Whether this thread holds a cell's lock. It is not part of any node's state, since it is `false`
+        /// between steps.
         static HELD: Cell<bool> = const { Cell::new(false) };
         static PAUSE: Cell<Option<fn()>> = const { Cell::new(None) };
     }
@@ -134,7 +140,7 @@ mod mark {
         PAUSE.set(Some(pause));
     }
 
-    /// Proof that this thread holds exactly one cell.
+    /// Marks this thread as holding exactly one cell's lock, until it is dropped.
     #[derive(Debug)]
     pub(super) struct Mark(());
 
@@ -148,7 +154,7 @@ mod mark {
     impl Drop for Mark {
         fn drop(&mut self) {
             HELD.set(false);
-            // Fields are dropped in their order, so the mutex is free by now.
+            // The fields of `CellLockGuard` are dropped in declaration order, so the mutex is already unlocked.
             if let Some(pause) = PAUSE.get() {
                 pause();
             }
@@ -158,14 +164,14 @@ mod mark {
 
 #[cfg(not(debug_assertions))]
 mod mark {
-    /// A release build does not know.
+    /// Returns `None`, because release builds do not track whether a thread holds a cell's lock.
     pub(super) const fn is_held() -> Option<bool> {
         None
     }
 
     pub(super) const fn pause_with(_: fn()) {}
 
-    /// Nothing, in a release build.
+    /// The empty release-build variant of the marker that tracks whether a thread holds a cell's lock.
     #[derive(Debug)]
     pub(super) struct Mark;
 

@@ -1,7 +1,8 @@
-//! A node's two clocks, and every wait for them. Nothing else in the broker asks the machine's time.
+//! A node's monotonic clock and wall clock, and all waiting on them. No other part of the broker reads the
+//! system time.
 //!
-//! The simulator intercepts the machine's time, so there a clock follows the run's seed. A test on a real machine skips time with
-//! a [`FastForward`].
+//! The simulator intercepts the system time, so there the clock is determined by the run's seed. Tests on a
+//! real system skip time with a [`FastForward`].
 
 use super::background::{Bell, WeakBell};
 use highwater_core::ageing::{ClockNews, ClockWatch, Jump};
@@ -14,50 +15,57 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Reads the time for machines, which have no clock of their own. Clones show the same time.
+/// The source of time for the state machines, which have no clock of their own. Clones show the same time.
 #[derive(Clone, Debug)]
 pub struct Clock {
     start: tokio::time::Instant,
-    /// What advances this clock, and how far that had gone at the start. The real clock has none.
+    /// The [`FastForward`] that advances this clock, and the time that it had already skipped when the clock
+    /// started. `None` in production.
     forward: Option<(FastForward, Duration)>,
+    /// Whether the monotonic time ignores skips; see [`Clock::steady`].
     is_steady: bool,
     wall_error: Option<WallError>,
     watch: Arc<Mutex<ClockWatch>>,
 }
 
-/// Makes a machine's wall clock wrong, for tests and the simulator. Unlike a [`FastForward`], it leaves the monotonic clock alone.
+/// Offsets a node's wall clock, for tests and the simulator. Unlike a [`FastForward`], it does not affect the
+/// monotonic clock.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct WallError(Arc<AtomicI64>);
 
 impl WallError {
-    /// From now on the wall clock is ahead by so much; behind if it is negative.
+    /// Sets the wall clock `ahead_ms` milliseconds ahead of the true time, or behind it if the value is
+    /// negative.
     pub fn set(&self, ahead_ms: i64) {
         self.0.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// The same clock on a machine with this error.
+    /// Returns `clock` with this offset applied to its wall clock.
     pub fn on(&self, clock: Clock) -> Clock {
         Clock { wall_error: Some(self.clone()), ..clock }.believed()
     }
 }
 
-/// Advances the clocks that it has made, all by the same time. Between two skips they run as the machine's clock does.
+/// Skips time on all clocks that it has created, by the same amount. Between skips they run at the rate of the
+/// system clock.
 #[derive(Clone, Debug, Default)]
 pub struct FastForward {
     skipped: Arc<Mutex<Duration>>,
-    /// Wakes sleepers in a fixed order. A `watch` draws that order from a generator that no seed controls.
+    /// Wakes sleeping tasks after a skip, in a deterministic order. A tokio `watch` channel would draw the
+    /// order from an unseeded generator.
     skips: Arc<Notify>,
     workers: Arc<Mutex<Vec<WeakBell>>>,
 }
 
 impl FastForward {
-    /// A clock for a node that starts now. Its wall clock includes all earlier skips.
+    /// Creates a clock for a node that starts now. Its wall clock includes all earlier skips.
     pub fn clock(&self) -> Clock {
         Clock { forward: Some((self.clone(), self.skipped())), ..Clock::start() }.believed()
     }
 
-    /// Skips time. Deadlines within it fire, and background work that is due begins. Does not wait for either.
+    /// Skips time. Deadlines within the skipped time fire, and due background work starts. Does not wait for
+    /// either.
     pub fn advance(&self, by: Duration) {
         let mut skipped = self.skipped.lock();
         *skipped = skipped.saturating_add(by);
@@ -72,60 +80,62 @@ impl FastForward {
 }
 
 impl Clock {
-    /// The machine's clock. Its monotonic side starts now.
+    /// Creates a clock that follows the system time. Its monotonic time starts at zero now.
     pub fn start() -> Self {
         let watch = Arc::new(Mutex::new(ClockWatch::new(Now { mono: Instant::ZERO, wall: Self::wall() })));
         Self { start: tokio::time::Instant::now(), forward: None, is_steady: false, wall_error: None, watch }
     }
 
-    /// The same clock, with a watch of its own that believes what it shows now.
+    /// Returns this clock with a new jump detector, which takes the current wall time as correct.
     fn believed(self) -> Self {
         Self { watch: Arc::new(Mutex::new(ClockWatch::new(self.now()))), ..self }
     }
 
-    /// A clock of which only the wall clock skips. Nodes watch each other by it, so that a skip fences nobody.
+    /// Returns a clone whose monotonic time ignores skips. Nodes use it to monitor each other, so that a skip
+    /// does not fence any broker.
     pub(crate) fn steady(&self) -> Self {
         Self { is_steady: true, ..self.clone() }
     }
 
-    /// The machine's instant at which this clock started.
+    /// Returns the tokio instant at which this clock started.
     pub const fn started(&self) -> tokio::time::Instant {
         self.start
     }
 
-    /// The time that this clock has skipped since it started.
+    /// Returns the time that the monotonic clock has skipped since it started.
     pub fn skipped(&self) -> Duration {
         self.since_start(self.all_skipped())
     }
 
-    /// The time that was skipped, also before this clock started.
+    /// Returns the total skipped time, including skips before this clock started.
     fn all_skipped(&self) -> Duration {
         self.forward.as_ref().map_or(Duration::ZERO, |(forward, _)| forward.skipped())
     }
 
-    /// The part of all skipped time that the monotonic side shows.
+    /// Returns the part of `total_skipped` that applies to the monotonic time.
     fn since_start(&self, all_skipped: Duration) -> Duration {
         let forward = self.forward.as_ref().filter(|_| !self.is_steady);
         forward.map_or(Duration::ZERO, |(_, before)| all_skipped - *before)
     }
 
-    /// Both clocks at this moment.
+    /// Returns the current monotonic time and wall time.
     pub fn now(&self) -> Now {
         self.now_after(self.all_skipped())
     }
 
-    /// A skip between the two readings would look like a jump, so both take the same skipped time.
+    /// Reads both clocks with the same `total_skipped`. Otherwise a skip between the two readings would look
+    /// like a wall clock jump.
     fn now_after(&self, all_skipped: Duration) -> Now {
         let mono = Instant::ZERO + self.start.elapsed() + self.since_start(all_skipped);
         Now { mono, wall: self.wall_after(all_skipped) }
     }
 
-    /// The monotonic clock.
+    /// Returns the current monotonic time.
     pub fn mono(&self) -> Instant {
         Instant::ZERO + self.start.elapsed() + self.skipped()
     }
 
-    /// The wall clock.
+    /// Returns the current wall time.
     pub fn timestamp(&self) -> Timestamp {
         self.wall_after(self.all_skipped())
     }
@@ -135,41 +145,46 @@ impl Clock {
         Timestamp(Self::wall().0.saturating_add(millis(all_skipped)).saturating_add(error))
     }
 
-    /// The time by which ages are judged: the wall clock, unless that has just jumped ahead. A skip is no jump.
+    /// Returns the time against which ages are measured. This is the wall time, unless the wall clock has
+    /// recently jumped ahead. A skip does not count as a jump.
     pub(crate) fn ageing_time(&self) -> Timestamp {
         self.watch.lock().ageing_time(self.now())
     }
 
-    /// Whether the wall clock shows the time that the node has counted.
+    /// Whether the wall clock agrees with the time that the node has tracked with its monotonic clock.
     pub(crate) fn is_believed(&self) -> bool {
         self.watch.lock().believes(self.now())
     }
 
-    /// See [`ClockWatch::look`].
+    /// Checks whether the wall clock has jumped; see [`ClockWatch::look`].
     pub(crate) fn look_for_jump(&self, wait: Duration) -> Option<ClockNews> {
         self.watch.lock().look(self.now(), wait)
     }
 
-    /// The counted time for the node's next process. It leaves skips out, because a skip while the node is down is no jump either.
+    /// Returns the tracked wall time to persist for the node's next process. It excludes skips, so that a skip
+    /// while the node is down does not count as a jump either.
     pub(crate) fn time_to_recall(&self) -> Timestamp {
         let watch = self.watch.lock();
         let all_skipped = self.all_skipped();
         watch.counted(self.now_after(all_skipped).mono).minus_ms(millis(all_skipped))
     }
 
-    /// Takes the [`Clock::time_to_recall`] of the node's last process; see [`ClockWatch::recall`].
+    /// Compares the wall clock with the [`Clock::time_to_persist`] of the node's previous process, and returns
+    /// the jump, if any. See [`ClockWatch::recall`].
     pub(crate) fn recall(&self, last: Timestamp, gap_max: Duration) -> Option<Jump> {
         let all_skipped = self.all_skipped();
         let last = Timestamp(last.0.saturating_add(millis(all_skipped)));
         self.watch.lock().recall(self.now_after(all_skipped), last, gap_max)
     }
 
-    /// The machine's wall clock, for clients and commands; before 1970 it reads 0. A node asks [`Clock::timestamp`].
+    /// Returns the system's wall time, or 0 before 1970. For clients and commands; a node uses
+    /// [`Clock::timestamp`].
     pub fn wall() -> Timestamp {
         highwater_host::wall_time()
     }
 
-    /// The runtime's own instant for a deadline if no time is skipped, and a day from now at most.
+    /// Converts `at` to a tokio instant, assuming that no time is skipped. The result is at most one day from
+    /// now.
     pub fn deadline(&self, at: Instant) -> tokio::time::Instant {
         // A deadline of "never" must not overflow the platform's clock.
         const FAR: Duration = Duration::from_secs(86_400);
@@ -180,7 +195,7 @@ impl Clock {
     /// Waits until this clock has reached `at`.
     pub async fn sleep_until(&self, at: Instant) {
         loop {
-            // Before the time is read, so that no skip falls between the two.
+            // Subscribe to skips before reading the time, so that no skip in between is missed.
             let skip = self.forward.as_ref().map(|(forward, _)| forward.skips.notified());
             let sleep = tokio::time::sleep_until(self.deadline(at));
             match skip {
@@ -197,12 +212,13 @@ impl Clock {
         }
     }
 
-    /// Waits for so long on this clock.
+    /// Sleeps for `time` on this clock.
     pub async fn sleep(&self, time: Duration) {
         self.sleep_until(self.mono() + time).await;
     }
 
-    /// The outcome of `work`, or none if the deadline comes first.
+    /// Runs `work` and returns its output, or `None` if the deadline passes first. Without a deadline, waits
+    /// indefinitely.
     pub async fn before<T>(&self, deadline: Option<Instant>, work: impl Future<Output = T>) -> Option<T> {
         let Some(at) = deadline else { return Some(work.await) };
         tokio::select! {
@@ -212,7 +228,8 @@ impl Clock {
         }
     }
 
-    /// Rings the bell after each skip: a resting thread does not see one by itself.
+    /// Registers `notifier` to be notified after each skip, because a sleeping thread would not notice the
+    /// skip.
     pub(super) fn wakes(&self, bell: &Bell) {
         if let Some((forward, _)) = &self.forward {
             forward.workers.lock().push(bell.downgrade());

@@ -1,4 +1,4 @@
-//! What a node has done, for metrics. Owned by the node, never process-wide.
+//! A node's counters and gauges for metrics. Each node owns its own; none is process-wide.
 
 use super::clock::Clock;
 use super::latency::Latency;
@@ -8,32 +8,33 @@ use highwater_protocol::ApiKey;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// Kafka's keys are below this.
+/// The exclusive upper bound of Kafka's API keys, and the size of the array of request counters.
 const KEYS: usize = 96;
 
-/// Running totals of one node.
+/// The general counters and gauges of one node, for metrics.
 #[derive(Debug)]
 pub struct Counters {
     requests: [AtomicU64; KEYS],
-    /// Connections of clients that are open.
+    /// The number of open client connections.
     pub connections: AtomicU64,
-    /// Bytes of record batches that producers sent.
+    /// Bytes of record batches received from producers.
     pub bytes_in: AtomicU64,
-    /// Bytes of record batches fetched.
+    /// Bytes of record batches sent in fetch responses.
     pub bytes_out: AtomicU64,
-    /// Produced batches refused when they came.
+    /// The number of produced batches that were rejected on arrival.
     pub produce_errors: AtomicU64,
-    /// Pauses of producers that brought more than the disk takes.
+    /// The number of times that producers were paused because they wrote faster than the disk could accept.
     pub produce_pauses: AtomicU64,
-    /// Records that share groups gave up, with their dead letters stored.
+    /// The number of dead letters stored for records that share groups gave up.
     pub dead_letters: AtomicU64,
-    /// Logins that have failed.
+    /// The number of failed authentication attempts.
     pub logins_failed: AtomicU64,
-    /// Operations that ACLs have refused.
+    /// The number of operations that ACLs denied.
     pub access_denials: AtomicU64,
-    /// Leaders elected who may have lacked acknowledged records, as this node decided while it was the controller.
+    /// The number of unclean elections that this node decided as the active controller. The elected leaders may
+    /// have lacked acknowledged records.
     pub unclean_elections: AtomicU64,
-    /// Whether the watcher of the disk takes it for stalled.
+    /// Whether the disk monitor currently considers the disk stalled.
     pub is_disk_stalled: AtomicBool,
     http: Mutex<Option<Arc<HttpCounters>>>,
 }
@@ -64,12 +65,12 @@ impl Counters {
         }
     }
 
-    /// Counts dead letters that are stored.
+    /// Adds `count` to the number of stored dead letters.
     pub(crate) fn count_dead_letters(&self, letters: u64) {
         self.dead_letters.fetch_add(letters, Relaxed);
     }
 
-    /// How many requests of each API have come, those never asked left out.
+    /// Returns the number of requests received for each API, omitting APIs without any request.
     pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> + '_ {
         ApiKey::ALL.iter().filter_map(|key| {
             let at = usize::try_from(key.code()).ok()?;
@@ -78,56 +79,58 @@ impl Counters {
         })
     }
 
-    /// The counters of the port for records over HTTP. From now on the node's metrics have them.
+    /// Returns the counters of the HTTP records port, creating them on first use. From then on the node's
+    /// metrics include them.
     pub fn open_http(&self) -> Arc<HttpCounters> {
         self.http.lock().get_or_insert_default().clone()
     }
 
-    /// The same, if the node has that port.
+    /// Returns the counters of the HTTP records port, or `None` if the node has no such port.
     pub fn http(&self) -> Option<Arc<HttpCounters>> {
         self.http.lock().clone()
     }
 }
 
-/// What the port for records over HTTP holds, and has done.
+/// The counters and gauges of the HTTP records port.
 #[derive(Debug, Default)]
 pub struct HttpCounters {
     responses: Mutex<SortedMap<(&'static str, u16), u64>>,
-    /// Connections that are open.
+    /// The number of open HTTP connections.
     pub connections: AtomicU64,
-    /// Event streams that are open.
+    /// The number of open event streams.
     pub streams: AtomicU64,
-    /// Those of them that read older records on their own.
+    /// The number of open event streams that lag and fetch older records separately.
     pub streams_behind: AtomicU64,
-    /// Consumer instances that live on this node.
+    /// The number of HTTP consumer instances on this node.
     pub instances: AtomicU64,
-    /// Records that were stored.
+    /// The number of records written through the HTTP port.
     pub records_written: AtomicU64,
-    /// Records that were sent as events.
+    /// The number of records sent as events on streams.
     pub events_sent: AtomicU64,
-    /// Fetch requests that fed streams.
+    /// The number of fetch requests issued for event streams.
     pub stream_fetches: AtomicU64,
 }
 
 impl HttpCounters {
-    /// Counts a response. `route` names a family of routes, and holds nothing that a client chooses.
+    /// Counts a response. `route` names a family of routes, and must not contain anything that a client
+    /// chooses.
     pub fn count_response(&self, route: &'static str, status: u16) {
         *self.responses.lock().entry((route, status)).or_default() += 1;
     }
 
-    /// How many responses there were, by route and status.
+    /// Returns the number of responses by route and status code.
     pub fn responses(&self) -> SortedMap<(&'static str, u16), u64> {
         self.responses.lock().clone()
     }
 }
 
-/// How long the node takes to answer the requests for which applications wait.
+/// Latency histograms for the requests that applications wait for.
 #[derive(Debug)]
 pub struct RequestLatencies {
     pub produce: Arc<Latency>,
-    /// Fetch. Followers do not send it.
+    /// The latency of Fetch requests. Followers replicate through another protocol, so they are not included.
     pub fetch: Arc<Latency>,
-    /// OffsetCommit and TxnOffsetCommit.
+    /// The latency of OffsetCommit and TxnOffsetCommit requests.
     pub offset_commit: Arc<Latency>,
 }
 
@@ -137,7 +140,7 @@ impl RequestLatencies {
         Self { produce: latency(), fetch: latency(), offset_commit: latency() }
     }
 
-    /// Where requests of this API are counted, if anywhere.
+    /// Returns the histogram for requests of this API, or `None` if their latency is not measured.
     pub(crate) const fn of(&self, key: ApiKey) -> Option<&Arc<Latency>> {
         match key {
             ApiKey::Produce => Some(&self.produce),

@@ -1,4 +1,5 @@
-//! Jobs that may block on a device and that nobody waits for under a lock: loads, checkpoints, removals.
+//! A queue for jobs that may block on a device, such as loads, checkpoints and removals. No caller waits for a
+//! job while it holds a lock.
 
 use crate::runtime::background::{Bell, Worker};
 use highwater_core::sync::Mutex;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A queue of jobs, done one after another in the order submitted.
+/// A queue of blocking jobs, which one worker runs sequentially in submission order.
 #[derive(Default)]
 pub struct Jobs {
     waiting: Mutex<VecDeque<Job>>,
@@ -22,28 +23,28 @@ impl fmt::Debug for Jobs {
 }
 
 impl Jobs {
-    /// No jobs; its [`Worker`] is to be started with [`Jobs::bell`].
+    /// Creates an empty queue. The caller must start it as a [`Worker`] with [`JobQueue::notifier`].
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What wakes the worker.
+    /// Returns the notifier that wakes the queue's worker.
     pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 
-    /// Adds a job behind those that wait.
+    /// Appends a job to the queue and wakes the worker.
     pub fn submit(&self, job: impl FnOnce() + Send + 'static) {
         self.waiting.lock().push_back(Box::new(job));
         self.bell.ring();
     }
 
-    /// How many jobs wait.
+    /// Returns the number of queued jobs.
     pub fn len(&self) -> usize {
         self.waiting.lock().len()
     }
 
-    /// Whether none waits.
+    /// Whether no job is queued.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,4 +1,5 @@
-//! How long things take, for metrics. Measuring costs two relaxed additions: no lock and no allocation.
+//! Latency histograms for metrics. A measurement costs two relaxed atomic additions, without a lock or an
+//! allocation.
 
 use super::clock::Clock;
 use highwater_core::time::Instant;
@@ -6,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The longest time that each bucket takes, in microseconds. One more bucket takes all longer times.
+/// The inclusive upper bound of each histogram bucket, in microseconds. One extra bucket counts all longer
+/// durations.
 const BOUNDS_MICROS: [u64; 17] = [
     25, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 10_000_000, 30_000_000,
@@ -14,7 +16,7 @@ const BOUNDS_MICROS: [u64; 17] = [
 
 /// A histogram of durations, with the clock that measures them.
 #[derive(Debug)]
-// Threads that write here must not take a cache line from the readers of something else.
+// The alignment prevents false sharing between the threads that write here and readers of neighbouring data.
 #[repr(align(64))]
 pub struct Latency {
     clock: Clock,
@@ -27,12 +29,12 @@ impl Latency {
         Self { clock: clock.clone(), sum_nanos: AtomicU64::new(0), counts: Default::default() }
     }
 
-    /// The time by which it measures.
+    /// Returns the current time on the histogram's clock.
     pub(crate) fn now(&self) -> Instant {
         self.clock.mono()
     }
 
-    /// Counts something that ends now, and returns how long it took.
+    /// Records the duration from `started` until now, and returns it.
     pub(crate) fn count_since(&self, began: Instant) -> Duration {
         let took = self.now().since(began);
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
@@ -42,28 +44,28 @@ impl Latency {
         took
     }
 
-    /// Each bucket's upper bound, `None` for the last, and the number of durations in that bucket alone.
+    /// Returns each bucket's upper bound (`None` for the last) and its non-cumulative count.
     pub fn buckets(&self) -> impl Iterator<Item = (Option<Duration>, u64)> + '_ {
         let bounds = BOUNDS_MICROS.into_iter().map(Duration::from_micros).map(Some).chain([None]);
         bounds.zip(self.counts.iter().map(|count| count.load(Relaxed)))
     }
 
-    /// How many durations were counted.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets().map(|(_, count)| count).sum()
     }
 
-    /// The sum of all durations.
+    /// Returns the sum of all recorded durations.
     pub fn sum(&self) -> Duration {
         Duration::from_nanos(self.sum_nanos.load(Relaxed))
     }
 }
 
-/// Measures one request. A request that is never answered is not counted.
+/// Measures the latency of one request. Nothing is recorded if the request never gets a response.
 #[derive(Debug)]
 pub(crate) struct Stopwatch {
     latency: Arc<Latency>,
-    /// `None` while the request waits because its client has asked for that.
+    /// When the measurement started. `None` while the request is in a wait that its client asked for.
     began: Option<Instant>,
 }
 
@@ -72,17 +74,17 @@ impl Stopwatch {
         Self { latency: latency.clone(), began: Some(began) }
     }
 
-    /// Forgets the time so far: the request waits on purpose.
+    /// Discards the time measured so far and pauses the stopwatch, because the request is waiting on purpose.
     pub(crate) const fn reset(&mut self) {
         self.began = None;
     }
 
-    /// Starts again after a reset. A stopwatch that runs goes on.
+    /// Restarts the stopwatch after a reset. Has no effect if it is running.
     pub(crate) fn resume(&mut self) {
         self.began.get_or_insert_with(|| self.latency.now());
     }
 
-    /// The answer leaves.
+    /// Records the measured time in the histogram. Called when the response is sent.
     pub(crate) fn stop(self) {
         self.latency.count_since(self.began.unwrap_or_else(|| self.latency.now()));
     }

@@ -1,4 +1,4 @@
-//! Time, locks, background work and system calls. Nothing here knows Kafka.
+//! Clocks, locks, background work and system calls for the rest of the broker.
 
 pub mod background;
 pub mod cell;
@@ -10,23 +10,23 @@ pub mod timers;
 pub mod traffic;
 pub mod turns;
 
-/// How time passes for a node, and what its background work runs on.
+/// A node's clock, and the executor of its background work.
 #[derive(Clone, Debug)]
 pub struct Runtime {
     /// The node's clock.
     pub clock: clock::Clock,
-    /// Threads, or tasks.
+    /// Whether background workers run on threads or on tasks.
     pub workers: background::Workers,
 }
 
 impl Runtime {
-    /// The machine's clock and threads.
+    /// Returns the production runtime, with the system clock and one thread per worker.
     pub fn real() -> Self {
         Self { clock: clock::Clock::start(), workers: background::Workers::Threads }
     }
 }
 
-/// An id from two random numbers: version 4, variant 1, as Kafka's `Uuid.randomUuid`.
+/// Builds a UUID (version 4, variant 1) from two random numbers, like Kafka's `Uuid.randomUuid`.
 pub(crate) fn uuid(random: [u64; 2]) -> [u8; 16] {
     let mut bytes = [0; 16];
     for (half, random) in bytes.chunks_mut(8).zip(random) {

@@ -1,8 +1,8 @@
-//! One heap of deadlines for the whole node, so that an idle partition costs memory only.
+//! A single heap of deadlines for the entire node, so that an idle partition costs only memory.
 //!
-//! Not a wheel and not a task per machine: an owner arms a deadline when its machine's next time-out becomes
-//! *earlier*; a later one is found when the old entry fires. Nothing is ever cancelled: an owner that no
-//! longer cares ignores the call.
+//! There is no timer wheel and no task per machine. An owner arms a deadline only when its machine's next
+//! timeout becomes *earlier*; it discovers a later timeout when the old entry fires. Deadlines are never
+//! cancelled: an owner ignores a call that it no longer needs.
 
 use crate::runtime::clock::Clock;
 use highwater_core::sync::Mutex;
@@ -13,18 +13,20 @@ use std::collections::binary_heap::PeekMut;
 use std::sync::Weak;
 use tokio::sync::Notify;
 
-/// How many due entries one turn carries out before it lets other tasks run.
+/// The maximum number of expired deadlines that the timer task fires before it yields to other tasks.
 const DUE_PER_TURN_MAX: usize = 256;
 
-/// Something that waits for deadlines: a cell, a waiting fetch.
+/// An owner of deadlines in [`Timers`], such as a cell or a waiting fetch.
 pub(crate) trait Timed: Send + Sync {
-    /// The deadline armed as `at` has passed. Called without any lock held; may arm again.
+    /// Called when the deadline armed for `at` has passed. No lock is held, and the handler may arm another
+    /// deadline.
     fn due(&self, at: Instant);
 }
 
 struct Entry {
     at: Instant,
-    /// Entries of one instant fire in the order armed, so that a run can be replayed.
+    /// Breaks ties between equal deadlines: they fire in the order in which they were armed, so that a run can
+    /// be replayed.
     sequence: u64,
     owner: Weak<dyn Timed>,
 }
@@ -55,7 +57,7 @@ struct Heap {
     sequence: u64,
 }
 
-/// The node's deadlines.
+/// The node's timer service. It stores all armed deadlines and calls their owners when they expire.
 pub struct Timers {
     clock: Clock,
     heap: Mutex<Heap>,
@@ -69,17 +71,17 @@ impl std::fmt::Debug for Timers {
 }
 
 impl Timers {
-    /// No deadlines yet. Nothing fires until [`Timers::run`] runs.
+    /// Creates the service without deadlines. Nothing fires until [`Timers::run`] is running.
     pub fn new(clock: Clock) -> Self {
         Self { clock, heap: Mutex::default(), earlier: Notify::new() }
     }
 
-    /// The clock of these deadlines.
+    /// Returns the clock against which the deadlines are measured.
     pub(crate) const fn clock(&self) -> &Clock {
         &self.clock
     }
 
-    /// Calls `owner.due(at)` when `at` has passed, if the owner is still there.
+    /// Arms a deadline: calls `owner.on_deadline(at)` once `at` has passed, unless the owner has been dropped.
     pub(crate) fn arm(&self, at: Instant, owner: Weak<dyn Timed>) {
         let mut heap = self.heap.lock();
         let first = heap.entries.peek().map(|Reverse(e)| e.at);
@@ -92,7 +94,7 @@ impl Timers {
         }
     }
 
-    /// How many entries wait, those of vanished owners included.
+    /// Returns the number of armed deadlines, including those whose owner has been dropped.
     pub fn armed(&self) -> usize {
         self.heap.lock().entries.len()
     }
@@ -110,8 +112,8 @@ impl Timers {
         }
     }
 
-    /// The first deadline whose owner is still there. Most fetches are over long before their deadline, and none of those
-    /// is worth waking for: at a hundred fetches a second it would be a hundred times a second.
+    /// Returns the earliest deadline whose owner is alive, and discards the earlier ones. Most fetches complete
+    /// long before their deadline; without this, the task would still wake up once for each of them.
     fn next(&self) -> Option<Instant> {
         let mut heap = self.heap.lock();
         while let Some(first) = heap.entries.peek_mut() {
@@ -123,7 +125,7 @@ impl Timers {
         None
     }
 
-    /// Fires what is due, up to a turn's limit.
+    /// Fires the expired deadlines, at most [`FIRED_BEFORE_YIELD_MAX`] of them.
     fn fire(&self) {
         for _ in 0..DUE_PER_TURN_MAX {
             let now = self.clock.mono();

@@ -1,7 +1,7 @@
-//! The bytes that clients have moved in one topic, for metrics.
+//! Per-topic counters of the bytes that clients have produced and fetched, for metrics.
 //!
-//! The replicas of a topic on one node share these totals. So a request finds them without a look-up, they do not fall when one
-//! partition moves away, and they go with the topic's last replica.
+//! All replicas of a topic on one node share the counters. A request therefore needs no lookup to reach them,
+//! they do not decrease when one partition moves away, and they are dropped with the topic's last replica.
 
 use highwater_core::ids::TopicId;
 use highwater_core::sorted::SortedMap;
@@ -9,7 +9,7 @@ use highwater_core::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// Where a replica that is being opened finds the totals of its topic.
+/// The registry in which a replica that is being opened finds the traffic counters of its topic.
 #[derive(Clone, Debug, Default)]
 pub struct TrafficByTopic(Arc<Mutex<SortedMap<TopicId, Weak<Traffic>>>>);
 
@@ -30,7 +30,7 @@ impl TrafficByTopic {
     }
 }
 
-/// Running totals of one topic on one node.
+/// The cumulative produced and fetched bytes of one topic on one node.
 #[derive(Debug)]
 pub struct Traffic {
     produced: AtomicU64,
@@ -48,12 +48,12 @@ impl Traffic {
         self.fetched.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Bytes of record batches that producers sent.
+    /// Returns the bytes of record batches received from producers.
     pub fn produced_bytes(&self) -> u64 {
         self.produced.load(Relaxed)
     }
 
-    /// Bytes of record batches that consumers and share groups read.
+    /// Returns the bytes of record batches read by consumers and share groups.
     pub fn fetched_bytes(&self) -> u64 {
         self.fetched.load(Relaxed)
     }
@@ -62,7 +62,7 @@ impl Traffic {
 impl Drop for Traffic {
     fn drop(&mut self) {
         let mut topics = self.listed_in.0.lock();
-        // A new replica of the topic may have put new totals there meanwhile.
+        // A new replica of the topic may have registered new counters in the meantime.
         if topics.get(&self.topic_id).is_some_and(|listed| listed.strong_count() == 0) {
             topics.remove(&self.topic_id);
         }

@@ -1,7 +1,9 @@
-//! Work whose cost a client chooses: matching its pattern, or reading from a disk for it.
+//! Runs work whose cost a client controls, such as matching its pattern or reading from disk for it, in time
+//! slices.
 //!
-//! It runs neither on the runtime's threads, which serve all connections, nor among the [`Jobs`] that give partitions their leaders.
-//! Each piece of work takes short turns with the others, so a long one delays a short one by a turn and not by its whole length.
+//! This work runs neither on the async runtime's threads, which serve all connections, nor on the [`JobQueue`]
+//! that partitions depend on to get their leaders. Tasks take short time slices in rotation, so a long task
+//! delays a short one by one slice rather than by its entire duration.
 
 use super::clock::Clock;
 use super::jobs::Jobs;
@@ -9,65 +11,69 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-/// After this time a piece of work lets the others pass. A step is never interrupted.
+/// The time after which a task yields its worker to other tasks. A step is never interrupted.
 const TURN_MAX: Duration = Duration::from_millis(5);
 
-/// Work that can pause between its steps.
+/// A task for a [`TimeSlicedPool`]. It consists of steps, between which it can be suspended.
 pub(crate) trait Steps: Send + 'static {
-    /// Takes the next step. Returns whether there are more.
+    /// Runs the next step. Returns whether more steps remain.
     fn step(&mut self) -> bool;
 
-    /// Whether somebody still waits for the result. If not, the work is dropped.
+    /// Whether a caller still waits for the result. If not, the pool drops the task.
     fn is_awaited(&self) -> bool;
 
-    /// Hands the result over, or says why there is none.
+    /// Delivers the task's result. `outcome` is an error if the pool aborted the task before its last step.
     fn finish(self, outcome: Result<(), Unfinished>);
 }
 
-/// Why work was stopped before its last step.
+/// The reason why a [`TimeSlicedPool`] aborted a task before its last step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unfinished {
-    /// Its steps have taken longer than this together.
+    /// The task's total run time exceeded this limit.
     TooCostly(Duration),
-    /// Too much other long work is under way. It may be tried again.
+    /// The worker already has too many long-running tasks. The task may be retried.
     Busy,
 }
 
-/// What the work on some workers may cost.
+/// The limits on the tasks of one [`TimeSlicedPool`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// The time of all turns of one piece of work.
+    /// The maximum total run time of one task, over all its time slices.
     time_max: Duration,
-    /// How many pieces of work may be beyond their first turn, on each worker.
+    /// The maximum number of tasks per worker that have used up their first time slice and are not finished.
     long_max: usize,
 }
 
 impl Bounds {
-    /// For patterns. Each holds megabytes while it waits, and a usual one takes a second for a million topics.
+    /// The limits for pattern matching. Each suspended task holds megabytes, and a typical pattern takes one
+    /// second for a million topics.
     pub(crate) const PATTERNS: Self = Self { time_max: Duration::from_secs(10), long_max: 32 };
-    /// For reads. The limits of a request bound them, and a slow disk is not the client's fault.
+    /// The limits for disk reads, which are unlimited: the request's own limits bound them, and a slow disk is
+    /// not the client's fault.
     pub(crate) const READS: Self = Self { time_max: Duration::MAX, long_max: usize::MAX };
 }
 
-/// Some workers, and the work that takes turns on them.
+/// A pool of workers that share their time among tasks in short slices.
 #[derive(Debug)]
 pub struct Turns {
     lanes: Vec<Arc<Lane>>,
 }
 
-/// One worker.
+/// One worker of a [`TimeSlicedPool`], with its job queue and task counts.
 #[derive(Debug)]
 struct Lane {
     jobs: Arc<Jobs>,
     clock: Clock,
     bounds: Bounds,
-    /// The pieces of work that wait or run, and those of them that are beyond their first turn.
+    /// The number of this worker's tasks that are queued or running.
     all: AtomicUsize,
+    /// The number of this worker's queued tasks that have already used a time slice.
     long: AtomicUsize,
 }
 
 impl Turns {
-    /// Nothing runs until each of [`Turns::workers`] is started.
+    /// Creates the pool. No task runs until the caller starts a worker for each of the
+    /// [`TimeSlicedPool::job_queues`].
     pub(crate) fn new(clock: &Clock, workers: usize, bounds: Bounds) -> Self {
         let lane = |_| {
             let (all, long) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -80,16 +86,16 @@ impl Turns {
         self.lanes.iter().map(|lane| &lane.jobs)
     }
 
-    /// Gives work to the worker that has least.
+    /// Submits a task to the worker that has the fewest tasks.
     pub(crate) fn submit(&self, work: impl Steps) {
-        let lane = self.lanes.iter().min_by_key(|lane| lane.all.load(Relaxed)).expect("there is a worker");
+        let lane = self.lanes.iter().min_by_key(|lane| lane.all.load(Relaxed)).expect("the pool has at least one worker");
         lane.all.fetch_add(1, Relaxed);
         lane.queue(work, None);
     }
 }
 
 impl Lane {
-    /// `spent` is the time of its turns so far; `None` before the first.
+    /// Queues the next time slice of `task`. `spent` is its run time so far, or `None` before the first slice.
     fn queue(self: &Arc<Self>, work: impl Steps, spent: Option<Duration>) {
         let lane = Arc::downgrade(self);
         self.jobs.submit(move || {
@@ -137,7 +143,7 @@ mod tests {
 
     type Ends = Arc<Mutex<Vec<(&'static str, Result<(), Unfinished>)>>>;
 
-    /// Each of its steps takes an hour.
+    /// A test task in which each step advances the clock by one hour.
     struct Slow {
         name: &'static str,
         steps: usize,

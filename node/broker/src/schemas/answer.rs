@@ -1,4 +1,5 @@
-//! Answers a call on this node: as the leader of `__schemas`, or as the active controller while that topic does not exist.
+//! Serves a schema registry call on this node: as the leader of `__schemas`, or as the active controller while
+//! that topic does not exist.
 
 use super::{Miss, PARTITION, SchemaCall, Schemas, work};
 use crate::partition::Partition;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 impl Schemas {
-    /// One attempt. It passes the call on to nobody.
+    /// Makes one attempt to serve a call on this node. Never forwards the call.
     pub(super) async fn answer(
         &self,
         call: &SchemaCall,
@@ -37,7 +38,8 @@ impl Schemas {
         call: &SchemaCall,
         request: &Arc<Request>,
     ) -> Result<Response, Miss> {
-        // A plan is stale only because another change was made, so the registry as a whole gets on.
+        // The loop retries only when a proposal is stale. That means that another change succeeded, so the
+        // registry always makes progress.
         loop {
             let read = ask(partition, Read(self.membership.holds_lease())).await;
             let snapshot = read.and_then(Result::ok).ok_or(Miss::Untried)?;
@@ -60,13 +62,14 @@ impl Schemas {
         }
     }
 
-    /// The registry is empty. The first change that would be made creates the topic, and is then sent to its leader.
+    /// Serves a call against the empty registry. The first effective change creates the topic and then fails
+    /// with `NotApplied`, so that it is retried at the topic's leader.
     async fn answer_as_controller(
         &self,
         call: &SchemaCall,
         request: &Arc<Request>,
     ) -> Result<Response, Miss> {
-        // A controller that is cut off does not know whether its successor has created the topic.
+        // An isolated controller cannot know whether its successor has created the topic.
         if !self.controller.is_followed() {
             return Err(Miss::Untried);
         }
@@ -111,7 +114,7 @@ impl Schemas {
         }
     }
 
-    /// Has this node's controller plan, and waits for the commit.
+    /// Submits `plan` to this node's controller and waits until it is committed.
     async fn submit<R: Send + 'static>(&self, plan: impl FnOnce(&Controller) -> Plan<R>) -> Result<R, Miss> {
         let (tell, planned) = oneshot::channel();
         self.controller.submit(plan, |planned| drop(tell.send(planned)));
@@ -129,7 +132,8 @@ impl Schemas {
     }
 }
 
-/// `None` if the partition's cell breaks meanwhile.
+/// Sends a request to the partition's coordinator and awaits the reply. Returns `None` if the partition's cell
+/// panics in the meantime.
 async fn ask<Q: Question<Answer: Send>>(partition: &Partition, question: Q) -> Option<Q::Answer> {
     let (tell, answer) = oneshot::channel();
     partition.ask(question, |answer| drop(tell.send(answer)));

@@ -1,13 +1,16 @@
-//! The schemas by id that this node has served lately. It serves them again while no leader answers.
+//! A cache of the schemas that this node has recently served by id. It serves them again while no leader
+//! responds.
 
 use highwater_core::sorted::SortedMap;
 use highwater_registry::Response;
 
-/// The size of one of the two generations, and what an entry counts beside its texts.
+/// The maximum size in bytes of each of the cache's two generations.
 const GENERATION_BYTES_MAX: usize = 8 << 20;
+/// The bytes that a cache entry counts in addition to its target and body.
 const ENTRY_BYTES: usize = 256;
 
-/// Responses by the target of their request. When the newer generation is full, the older one is dropped.
+/// Cached responses by request target, in two generations. When the newer generation is full, it replaces the
+/// older one.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     newer: SortedMap<String, Response>,
@@ -20,7 +23,8 @@ impl Cache {
         self.newer.get(target).or_else(|| self.older.get(target)).cloned()
     }
 
-    /// Takes note of the leader's response to a question about an id.
+    /// Updates the cache with the leader's response to a lookup by id: stores a cacheable response, and evicts
+    /// the entry after a 404.
     pub(super) fn note(&mut self, target: &str, response: &Response) {
         const NOT_FOUND: u16 = 404;
         if response.status == NOT_FOUND {
@@ -36,7 +40,7 @@ impl Cache {
             self.newer_bytes = 0;
         }
         self.newer_bytes += bytes;
-        // A copy, because the body may be a slice of a much larger buffer.
+        // Copy the body, because it may be a slice of a much larger buffer.
         self.newer
             .insert(target.to_owned(), Response { body: response.body.to_vec().into(), ..response.clone() });
     }

@@ -1,4 +1,5 @@
-//! The schema registry of a node. Every node takes every call, and finds the one that can answer it.
+//! A node's schema registry service. Every node accepts every call, and routes it to the node that can serve
+//! it.
 //!
 //! ```text
 //!  HTTP port ────────┐                ┌─▶ the leader of __schemas: reads its coordinator, runs the task, commits the change
@@ -7,7 +8,7 @@
 //!                             └─▶ the cache, for a schema by id while neither answers
 //! ```
 //!
-//! The node that answers checks the client's rights, as the controller does for forwarded requests.
+//! The serving node checks the client's permissions, as the controller does for forwarded requests.
 
 mod answer;
 mod cache;
@@ -40,51 +41,54 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long a call waits for a leader and its answer. An election is over by then, and clients wait longer.
+/// How long a call waits for a leader and its response. It is longer than a leader election, and shorter than
+/// the clients' timeouts.
 const PATIENCE: Duration = Duration::from_secs(12);
-/// How long it waits if the cache has the answer. The leader is asked at all because it knows of deletions.
+/// The timeout of a call whose response is in the cache. The leader is still queried first, because only it
+/// knows about deletions.
 const PATIENCE_WITH_CACHE: Duration = Duration::from_millis(250);
-/// The pause between two attempts.
+/// The delay between two attempts of a call.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
-/// The memory that calls under way may take, and what one counts beside its body.
+/// The memory limit for all calls in flight, in bytes.
 const CALLS_BYTES_MAX: usize = 256 << 20;
+/// The bytes that each call counts against [`IN_FLIGHT_BYTES_MAX`] in addition to its body.
 const CALL_BYTES: usize = 64 << 10;
 
 const PARTITION: TopicPartition = TopicPartition { topic_id: SCHEMAS_TOPIC_ID, partition: PartitionIndex(0) };
 
-/// One call of the REST API, and who makes it.
+/// One request to the schema registry's REST API, with the identity of its caller.
 #[derive(Clone, Debug)]
 pub struct SchemaCall {
-    /// Such as `GET`.
+    /// The HTTP method, such as `GET`.
     pub method: String,
-    /// The path with its query.
+    /// The request path, including the query string.
     pub target: String,
-    /// JSON, or nothing.
+    /// The request body: JSON, or empty.
     pub body: Bytes,
-    /// The user, such as `User:ada`.
+    /// The caller's principal, such as `User:ada`.
     pub principal: Arc<str>,
-    /// Where the client is.
+    /// The caller's IP address.
     pub host: IpAddr,
 }
 
-/// When a call may change the registry.
+/// Determines whether a call may modify the schema registry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Writes {
     Allowed,
-    /// If the operator has opened the registry on this node.
+    /// Writes are allowed only if the operator has configured a schema registry listener on this node.
     IfOpen,
 }
 
-/// Why an attempt has brought no response.
+/// The reason why an attempt at a schema registry call produced no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 enum Miss {
-    /// Nothing was changed.
+    /// The attempt did not change the registry, so it is safe to retry.
     Untried,
-    /// A change may have been made.
+    /// The attempt may or may not have changed the registry.
     Unconfirmed,
 }
 
-/// See the [module](self).
+/// Routes and serves the schema registry calls that reach this node. See the [module](self).
 pub struct Schemas {
     me: Weak<Self>,
     shell: Arc<Shell>,
@@ -92,9 +96,10 @@ pub struct Schemas {
     controller: Arc<ControllerCell>,
     membership: Arc<Membership>,
     security: Arc<NodeSecurity>,
-    /// A test that skips time must not end the calls that wait.
+    /// A steady clock, so that a test that skips time does not time out the waiting calls.
     clock: Clock,
-    /// Whether the operator has opened the registry on this node. If not, clients can only read through it.
+    /// Whether the operator has configured a schema registry listener on this node. If not, clients can only
+    /// read through this node.
     is_open: bool,
     is_stopped: AtomicBool,
     calls_bytes: AtomicUsize,
@@ -109,7 +114,7 @@ impl fmt::Debug for Schemas {
     }
 }
 
-/// A call's share of [`CALLS_BYTES_MAX`], until it is dropped.
+/// A call's reservation of bytes from [`IN_FLIGHT_BYTES_MAX`], released on drop.
 struct Admitted<'a>(&'a AtomicUsize, usize);
 
 impl Drop for Admitted<'_> {
@@ -118,7 +123,7 @@ impl Drop for Admitted<'_> {
     }
 }
 
-/// The rights of one call's user; `None` if it has all.
+/// The permissions of a schema registry caller. `None` means that the caller may do everything.
 struct UserRights(Option<Arc<crate::security::Rights>>);
 
 impl Rights for UserRights {
@@ -134,7 +139,8 @@ impl Rights for UserRights {
 }
 
 impl Schemas {
-    /// Starts no task and no thread: a node without schemas pays nothing for the registry.
+    /// Creates the service and registers it for peer messages. It starts no task or thread, so a node without
+    /// schemas pays nothing.
     pub(crate) fn new(
         shell: &Arc<Shell>,
         view: &Arc<View>,
@@ -165,18 +171,18 @@ impl Schemas {
         schemas
     }
 
-    /// Answers a call to the HTTP port with the rights of its user.
+    /// Serves a call that arrived on the schema registry's HTTP port, with the caller's permissions.
     pub async fn call(&self, call: SchemaCall) -> Response {
         self.call_via("schema registry", call).await
     }
 
-    /// The same for another port, which the audit log calls `via`.
+    /// Like [`Self::call`], for a call that arrived on another port. `via` names that port in the audit log.
     pub async fn call_via(&self, via: &'static str, call: SchemaCall) -> Response {
         let actor = Actor { user: call.principal.clone(), from: call.host, via: via.into(), client_id: None };
         self.call_of(actor, call).await
     }
 
-    /// The same for a call that has come by any way.
+    /// Serves a call from any source, audits it under `actor`, and counts the response.
     pub(crate) async fn call_of(&self, actor: Actor, call: SchemaCall) -> Response {
         let line = audit::Line::of_registry(actor, &call.method, &call.target, &call.body);
         let response = self.route(&call, Writes::IfOpen).await.unwrap_or_else(Response::from);
@@ -187,7 +193,8 @@ impl Schemas {
         response
     }
 
-    /// Answers a call of a mirror with HTTP status and body. `schemas` is `None` once the node has ended.
+    /// Serves a mirror's call with the node's own principal, and returns the HTTP status and body. `schemas` is
+    /// `None` once the node has stopped.
     pub(crate) async fn call_as_node(
         schemas: Option<Arc<Self>>,
         method: &'static str,
@@ -201,7 +208,8 @@ impl Schemas {
             principal: NODE.into(),
             host: Ipv4Addr::LOCALHOST.into(),
         };
-        // The active controller may have no port for the registry, and whoever has created the mirror has asked for these changes.
+        // Always allow writes: the active controller may have no registry listener, and the mirror's creator
+        // requested these changes.
         let answered = match schemas {
             Some(schemas) => schemas.route(&call, Writes::Allowed).await,
             None => Err(Problem::new(Code::NoLeader, "This node has ended.")),
@@ -210,7 +218,7 @@ impl Schemas {
         (response.status, response.body)
     }
 
-    /// The user that an HTTP client has proved to be.
+    /// Authenticates an HTTP client. Waits first until this node's metadata is current.
     pub async fn log_in(
         &self,
         access: &HttpAccess,
@@ -221,17 +229,17 @@ impl Schemas {
         self.security.identify_over_http(&self.shell.patterns, access, client, credentials).await
     }
 
-    /// Counts a response for the metrics.
+    /// Counts a response by its status, for metrics.
     pub fn count(&self, response: &Response) {
         *self.responses.lock().entry(response.status).or_default() += 1;
     }
 
-    /// How many responses this node has given to its own clients, by HTTP status.
+    /// Returns the number of responses that this node has sent to its own clients, by HTTP status.
     pub fn responses(&self) -> SortedMap<u16, u64> {
         self.responses.lock().clone()
     }
 
-    /// How much the registry holds, if this node leads it.
+    /// Returns the registry's size counters, or `None` unless this node leads the registry's partition.
     pub fn counts(&self) -> Option<Counts> {
         let partition = self.view.partition_table().get(PARTITION)?;
         let counts = partition
@@ -239,11 +247,13 @@ impl Schemas {
         counts.ok()?
     }
 
-    /// The node ends: calls that wait give up.
+    /// Marks the node as stopping, so that waiting calls give up.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Relaxed);
     }
 
+    /// Sends a call to the node that can serve it, and retries until the deadline. Falls back to the cache for
+    /// a schema by id.
     async fn route(&self, call: &SchemaCall, writes: Writes) -> Result<Response, Problem> {
         let request = Arc::new(Request::parse(&call.method, &call.target, call.body.clone())?);
         if let Some(response) = request.fixed_response() {
@@ -295,7 +305,8 @@ impl Schemas {
         }
     }
 
-    /// The node that can answer, as far as this one knows; `None` during an election.
+    /// Returns the node that serves registry calls according to the local metadata, or `None` during an
+    /// election.
     fn answerer(&self) -> Result<Option<BrokerId>, Problem> {
         let image = self.view.image();
         if !image.takes_schemas() {
@@ -306,7 +317,8 @@ impl Schemas {
             return Err(Problem::new(Code::NotPermitted, message));
         }
         match image.topic(SCHEMAS_TOPIC) {
-            // These metadata may be behind. Only the controller knows that no schema was ever acknowledged.
+            // The local metadata may be stale. Only the controller can confirm that no schema was ever
+            // acknowledged.
             None => Ok(self.controller.active_controller()),
             Some(topic) if topic.id == SCHEMAS_TOPIC_ID => {
                 Ok(image.partition(PARTITION).and_then(|state| state.leader))
@@ -335,13 +347,13 @@ impl Schemas {
         )
     }
 
-    /// Whether users, ACLs and levels are as new as this process.
+    /// Whether the local users, ACLs and feature levels are at least as recent as the start of this process.
     fn is_informed(&self) -> bool {
         self.security.is_informed() || self.controller.is_active()
     }
 
     async fn until_informed(&self, deadline: Instant) -> Result<(), Problem> {
-        // A new cluster's controller is active a moment before it has written the levels.
+        // A new cluster's controller becomes active shortly before it writes the feature levels.
         while !self.is_informed() || self.view.image().cluster_id().is_none() {
             if !self.pause(deadline).await {
                 return Err(Problem::new(
@@ -353,7 +365,7 @@ impl Schemas {
         Ok(())
     }
 
-    /// Waits before the next attempt. Returns false if there is no time for one.
+    /// Sleeps before the next attempt. Returns `false` if the deadline has passed or the node is stopping.
     async fn pause(&self, deadline: Instant) -> bool {
         self.clock.sleep(RETRY_BACKOFF).await;
         self.clock.mono() < deadline && !self.is_stopped.load(Relaxed)
@@ -371,7 +383,7 @@ impl Schemas {
         UserRights(self.security.rights(&call.principal, call.host))
     }
 
-    /// An earlier response, if this user may see it under the present ACLs.
+    /// Returns the cached response to a call, if the caller may see it under the current ACLs.
     fn cached(&self, call: &SchemaCall) -> Option<Response> {
         let response = self.cache.lock().get(&call.target)?;
         let topic = response.lasting_for.as_deref()?;

@@ -1,4 +1,4 @@
-//! Calls on their way to another node, and those that other nodes send here.
+//! Forwards schema registry calls to other nodes, and serves the calls that other nodes forward to this one.
 
 use super::{Miss, SchemaCall, Schemas};
 use crate::peers::{FrameHandler, LinkWatcher};
@@ -14,39 +14,42 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The version of both messages that is written and read.
+/// The frame version of forwarded calls and their replies. It is the only version that this node writes and
+/// reads.
 const VERSION: u8 = 0;
-/// How often a call that waits looks whether the other node is still the one to answer.
+/// How often a forwarded call checks whether its target is still the node that serves the registry.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What stands before the body of a call. Fields are only added at the end.
+/// The frame header of a forwarded schema registry call; the call's body is the payload. New fields may only be
+/// appended.
 #[derive(Debug, Serialize, Deserialize)]
 struct PeerCall {
     correlation: u64,
     method: String,
     target: String,
-    /// The sending node vouches for its client.
+    /// The client's principal. The receiver trusts the forwarding node to have authenticated it.
     principal: String,
     host: IpAddr,
-    /// How long the sending node waits.
+    /// How long the forwarding node waits for the reply, in milliseconds.
     patience_ms: u32,
 }
 
-/// What stands before the body of a response.
+/// The frame header of the reply to a forwarded call; the response's body is the payload.
 #[derive(Debug, Serialize, Deserialize)]
 struct PeerReply {
     correlation: u64,
-    /// The status, and [`Response::lasting_for`].
+    /// The response's HTTP status and [`Response::lasting_for`], or the reason why there is no response.
     outcome: Result<(u16, Option<String>), Miss>,
 }
 
-/// A call that is with another node. Dropping it tells the caller that nobody knows what became of the call.
+/// A call that was forwarded to another node and awaits its reply. Dropping it reports an unknown outcome to
+/// the caller.
 pub(super) struct Waiting {
     node: BrokerId,
     tell: oneshot::Sender<Result<Response, Miss>>,
 }
 
-/// Closes a question when its caller stops waiting, for whatever reason.
+/// Removes a forwarded call from the pending calls when its caller stops waiting, for any reason.
 struct Open<'a>(&'a Schemas, u64);
 
 impl Drop for Open<'_> {
@@ -56,12 +59,12 @@ impl Drop for Open<'_> {
 }
 
 fn frame(kind: FrameKind, header: &impl Serialize, body: Bytes) -> Frame {
-    let header = postcard::to_allocvec(header).expect("nothing that postcard cannot write");
+    let header = postcard::to_allocvec(header).expect("postcard can serialize the header");
     Frame::with_payload(kind, VERSION, header, vec![body])
 }
 
 impl Schemas {
-    /// One attempt at another node.
+    /// Makes one attempt to have `node` serve the call, and waits for its reply until `deadline`.
     pub(super) async fn ask(
         &self,
         node: BrokerId,
@@ -88,7 +91,8 @@ impl Schemas {
             if let Some(reply) = self.clock.before(Some(look_at), &mut reply).await {
                 return reply.unwrap_or(Err(Miss::Unconfirmed));
             }
-            // A node that has handed over in good order says what became of the call, so it gets one more interval.
+            // A node that has handed over leadership cleanly still reports the call's outcome, so wait for one
+            // more interval.
             if !was_answerer || look_at == deadline || self.is_stopped.load(Relaxed) {
                 return Err(Miss::Unconfirmed);
             }
@@ -110,14 +114,15 @@ impl Schemas {
             Err(miss) => (Err(miss), Bytes::new()),
         };
         let reply = frame(FrameKind::SchemasReply, &PeerReply { correlation, outcome }, body);
-        // The way back may still be opening, or full. Without the reply the client would wait until its deadline.
+        // Retry, because the return link may still be connecting or may be full. Without the reply, the client
+        // would wait until its deadline.
         while self.shell.peers.send(from, Class::Bulk, reply.clone()).is_err() && self.pause(deadline).await {
         }
     }
 
     fn answered(&self, reply: PeerReply, body: Bytes) {
         let Some(waiting) = self.asked.lock().close(reply.correlation) else { return };
-        // The caller may have given up.
+        // The caller may have stopped waiting.
         let _ = waiting.tell.send(reply.outcome.map(|(status, lasting_for)| Response {
             status,
             body,
@@ -144,7 +149,7 @@ impl FrameHandler for Schemas {
         } else {
             tracing::warn!(
                 from = from.id.0,
-                "a message of the schema registry cannot be read; it is dropped"
+                "dropping a schema registry message that cannot be decoded"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Runs a task of the registry on the worker for costly work, so that no schema holds up a producer.
+//! Runs a schema registry task on the time-sliced pool for costly work, so that no schema can delay a producer.
 
 use super::Miss;
 use crate::runtime::turns::{Steps, Turns, Unfinished};
@@ -7,6 +7,7 @@ use highwater_registry::{Code, Outcome, Problem, Task};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tokio::sync::oneshot;
 
+/// Adapts a registry task to the time-sliced pool, and sends its outcome to the waiting call.
 struct Work {
     task: Task,
     outcome: Option<Outcome>,
@@ -25,7 +26,7 @@ fn refusal(code: Code, message: String) -> Outcome {
 
 impl Steps for Work {
     fn step(&mut self) -> bool {
-        // A task has its own copy of the state, so a parser that panics harms only this call.
+        // A task has its own copy of the state, so a panic in a parser affects only this call.
         let step =
             catch_unwind(AssertUnwindSafe(|| contain("a call of the schema registry", || self.task.step())));
         self.outcome = step.unwrap_or_else(|_| {
@@ -43,7 +44,7 @@ impl Steps for Work {
 
     fn finish(self, end: Result<(), Unfinished>) {
         let outcome = match end {
-            Ok(()) => Ok(self.outcome.expect("the last step has left it")),
+            Ok(()) => Ok(self.outcome.expect("the last step sets the outcome")),
             Err(Unfinished::Busy) => Err(Miss::Untried),
             Err(Unfinished::TooCostly(limit)) => {
                 let message = format!(
@@ -53,7 +54,7 @@ impl Steps for Work {
                 Ok(refusal(Code::TooLarge, message))
             }
         };
-        // The caller may have given up.
+        // The caller may have stopped waiting.
         let _ = self.tell.send(outcome);
     }
 }

@@ -1,17 +1,19 @@
-//! Slows down a client that keeps failing to log in.
+//! Delays the authentication results of a client that fails repeatedly.
 
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Failures are remembered for one to two such times.
+/// The minimum age at which the generations of failure counts rotate, unless the newer one is full. A count is
+/// dropped at its second rotation.
 const MEMORY: Duration = Duration::from_secs(60);
 const CLIENTS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 64;
 const DOUBLINGS_MAX: u32 = 4;
 
-/// Recent failures by address and claimed user, so that others behind the same address do not wait.
+/// Counts recent authentication failures by address and claimed user, so that other users at the same address
+/// are not delayed.
 #[derive(Debug, Default)]
 pub struct Attempts {
     newer: SortedMap<(IpAddr, String), u32>,
@@ -20,7 +22,8 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// By how many usual delays the verdict waits. After a failure a success waits, too: else silence would give a failure away.
+    /// Records an attempt, and returns the multiple of the configured delay by which its result must be
+    /// delayed. A success after a failure is delayed too; otherwise the delay itself would reveal a failure.
     pub fn delays(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
         if now.since(self.turned_at) >= MEMORY || self.newer.len() >= CLIENTS_MAX {
             (self.older, self.turned_at) = (std::mem::take(&mut self.newer), now);

@@ -1,6 +1,8 @@
-//! Logins of HTTP clients. Basic takes the passwords of PLAIN and SCRAM, and Bearer the tokens of OAUTHBEARER.
+//! Authenticates HTTP clients. The Basic scheme accepts PLAIN and SCRAM passwords, and the Bearer scheme
+//! accepts OAUTHBEARER tokens.
 //!
-//! The credentials of every request are checked. The web UI and streams keep an [`HttpLogin`], which ends as a connection's would.
+//! The credentials of every request are checked. The web UI and event streams retain an [`HttpLogin`], which
+//! expires or is revoked like the authentication of a Kafka connection.
 
 use super::NodeSecurity;
 use super::revocation::{Account, Standing};
@@ -19,14 +21,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The client id under which callers of the HTTP port have quotas. Those of the node's own clients for them begin with it.
+/// The client id under which quotas apply to callers of the HTTP port. It is also the prefix of the ids of the
+/// node's internal clients for those callers.
 pub const HTTP_CLIENT_ID: &str = "highwater-http";
 
-/// What the header `Authorization` holds.
+/// The credentials from an HTTP `Authorization` header.
 pub enum HttpCredentials {
-    /// A user with a password.
+    /// A user name and password.
     Basic(String, String),
-    /// A token of the OAuth provider.
+    /// A bearer token from the OAuth provider.
     Bearer(String),
 }
 
@@ -36,25 +39,25 @@ impl std::fmt::Debug for HttpCredentials {
     }
 }
 
-/// The other end of an HTTP connection.
+/// The remote end of an HTTP connection.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    /// Where it is.
+    /// The client's IP address.
     pub host: IpAddr,
-    /// The user that its certificate names.
+    /// The user named by the client's TLS certificate, if it presented one.
     pub certified: Option<String>,
 }
 
-/// Who an HTTP client has proved to be.
+/// The authenticated identity of an HTTP client, with the conditions under which it stays valid.
 #[derive(Clone, Debug)]
 pub struct HttpLogin {
-    /// Such as `User:ada`.
+    /// The authenticated principal, such as `User:ada`.
     pub principal: Arc<str>,
-    /// The record key to which its token is bound. Only the port for records admits such a token.
+    /// The record key to which the client's token is bound. Only the HTTP records port accepts such a token.
     pub key: Option<String>,
-    /// Whether the account of a password is still there.
+    /// After password authentication, the shared status that shows whether the account has been removed.
     standing: Option<Arc<Standing>>,
-    /// The end of a token.
+    /// After token authentication, the token's expiry time.
     expires: Option<Timestamp>,
 }
 
@@ -67,33 +70,34 @@ impl HttpLogin {
         Self { key, expires: Some(expires), ..Self::of(&user) }
     }
 
-    /// A login that rests on no password or token of this node's, and so does not end.
+    /// Creates a login that depends on no password or token checked by this node, and therefore never expires.
     pub const fn lasting(principal: Arc<str>) -> Self {
         Self { principal, key: None, standing: None, expires: None }
     }
 
-    /// Whether it ends because a token expires.
+    /// Whether the client authenticated with a token, so that the login expires.
     pub const fn is_by_token(&self) -> bool {
         self.expires.is_some()
     }
 
-    /// Whether a password or a token was checked, and not only a certificate.
+    /// Whether the client authenticated with a password or token, and not only with a certificate.
     pub const fn is_by_credentials(&self) -> bool {
         self.standing.is_some() || self.expires.is_some()
     }
 
-    /// False once the user is removed, or the token has expired.
+    /// Whether the login is still valid: its account has not been removed and its token has not expired.
     pub fn holds(&self, now: Timestamp) -> bool {
         let is_revoked = self.standing.as_ref().is_some_and(|standing| standing.is_revoked());
         !is_revoked && self.expires.is_none_or(|end| now < end)
     }
 }
 
-/// The SCRAM passwords that were right, as a quick digest beside the credential that they fit. SCRAM's own check takes milliseconds.
-/// There is at most one entry for each user that has existed.
+/// A cache of verified SCRAM passwords, because a full SCRAM check takes milliseconds. Maps a hash and user to
+/// the credential that matched and a cheap digest of the password. It has at most one entry per hash for each
+/// user that has ever existed.
 pub(super) type KnownPasswords = SortedMap<(Hash, String), (Credential, Secret)>;
 
-/// The check of one password against one SCRAM credential.
+/// A task that checks one password against one SCRAM credential, off the async runtime.
 struct Hashing {
     image: Arc<MetadataImage>,
     account: (Hash, String),
@@ -113,13 +117,13 @@ impl Steps for Hashing {
     }
 
     fn finish(self, _: Result<(), Unfinished>) {
-        // The client may have gone.
+        // The client may have disconnected.
         let _ = self.tell.send(self.is_right);
     }
 }
 
 impl NodeSecurity {
-    /// The mechanisms whose passwords and tokens a port accepts.
+    /// Returns the SASL mechanisms whose passwords and tokens an HTTP port accepts.
     pub fn mechanisms_over_http(&self, access: &HttpAccess) -> Vec<Mechanism> {
         let image = self.view.image();
         let proofs = access.proofs(self.settings(&image, access.port));
@@ -127,7 +131,8 @@ impl NodeSecurity {
         listeners.flat_map(|listener| self.settings(&image, listener).mechanisms()).collect()
     }
 
-    /// The principal that a client would have at one of the listeners, with its certificate and these credentials.
+    /// Authenticates an HTTP client from its certificate and credentials. It gets the principal that it would
+    /// have on one of the port's listeners.
     pub(crate) async fn identify_over_http(
         &self,
         turns: &Turns,
@@ -172,7 +177,8 @@ impl NodeSecurity {
         }
     }
 
-    /// The principal that these credentials prove at one of the listeners. After a failure the verdict waits, as with SASL.
+    /// Verifies a password or token against the mechanisms of `listeners`. After a failure the result is
+    /// delayed, as with SASL.
     async fn log_in_over_http(
         &self,
         turns: &Turns,
@@ -195,7 +201,8 @@ impl NodeSecurity {
                 (user.as_str(), account.map(login))
             }
             HttpCredentials::Bearer(token) => match self.check_token(access, &offered, token)? {
-                // Nobody guesses a signature. So a good token does not wait for the expired ones of others behind its proxy.
+                // A signature cannot be guessed, so a valid token is never delayed, even if other clients of
+                // the same proxy sent expired ones.
                 Ok(login) => return Ok(login),
                 Err(why) => ("", Err(why)),
             },
@@ -218,7 +225,8 @@ impl NodeSecurity {
         })
     }
 
-    /// The account, or what the client may know of the failure.
+    /// Checks a password against the offered PLAIN and SCRAM mechanisms. Returns the matching account, or an
+    /// error message that is safe to show to the client.
     async fn check_password(
         &self,
         turns: &Turns,
@@ -273,7 +281,8 @@ impl NodeSecurity {
         matches!(Exchange::new(Mechanism::Plain).step(realm, message.as_bytes()), Ok(Step::Proven(_)))
     }
 
-    /// The outer error is no verdict: clients try again after it, and give up after a refused login.
+    /// Verifies a bearer token. The inner error means that authentication failed, after which clients give up.
+    /// The outer error means that the token cannot be checked yet, and clients retry.
     fn check_token(
         &self,
         access: &HttpAccess,

@@ -1,4 +1,5 @@
-//! SaslHandshake (17) and SaslAuthenticate (36) on a listener with SASL, and which other requests may pass (KIP-43, KIP-152, KIP-368).
+//! Handles SaslHandshake (17) and SaslAuthenticate (36) on a SASL listener, and decides which other requests
+//! may pass (KIP-43, KIP-152, KIP-368).
 
 use super::revocation::{Account, Standing};
 use super::{NodeSecurity, UNINFORMED};
@@ -16,22 +17,27 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// No session is longer, so that its end fits every clock.
+/// The maximum session lifetime (ten years), so that the expiry time cannot overflow any clock.
 const SESSION_MS_MAX: i64 = 10 * 365 * 86_400_000;
 
+/// The authentication state of a connection.
+///
+/// A handshake leads from `AwaitingHandshake` or `Authenticated` to `Authenticating`, and a successful exchange
+/// leads to `Authenticated`. A failure, an unexpected request, an expired session or a revoked account leads to
+/// `Closing`.
 #[derive(Debug)]
 enum Stage {
-    /// Before the first handshake.
+    /// The client has not sent its first SaslHandshake.
     New,
-    /// In a login, the first or a later one.
+    /// A SASL exchange is in progress, for the first authentication or a re-authentication.
     Proving(Box<Exchange>),
-    /// Logged in, until then.
+    /// The client is authenticated until this instant, or indefinitely if it is `None`.
     Open(Option<Instant>),
     /// The connection is about to close.
     Over,
 }
 
-/// The logins of one connection.
+/// The SASL authentication state of one connection, including re-authentication.
 #[derive(Debug)]
 pub(crate) struct Session {
     security: Arc<NodeSecurity>,
@@ -39,12 +45,12 @@ pub(crate) struct Session {
     phase: LoginPhase,
     stage: Stage,
     proven: Option<(Mechanism, Proven)>,
-    /// Whether the account of the last login is still there.
+    /// The shared status that shows whether the most recently authenticated account has been removed.
     standing: Option<Arc<Standing>>,
 }
 
 impl Session {
-    /// `None` on a listener without SASL.
+    /// Creates the session for a new connection. Returns `None` if its listener does not use SASL.
     pub(crate) fn begin(security: &Arc<NodeSecurity>, conn: &ConnInfo) -> Option<Box<Self>> {
         let image = security.view.image();
         let settings = security.settings(&image, &conn.listener);
@@ -71,7 +77,8 @@ impl Session {
         self.proven.as_ref().map(|(_, proven)| proven)
     }
 
-    /// The reply to a request that must not reach its handler, and how long that reply waits.
+    /// Handles SASL requests and rejects requests that are not allowed yet. Returns the reply and the delay
+    /// before sending it, or `None` if the request may go to its handler.
     pub(crate) fn intercept(
         &mut self,
         header: ResponseHeader,
@@ -79,7 +86,7 @@ impl Session {
         received_at: Instant,
     ) -> Option<(Reply, Duration)> {
         let key = header.key;
-        // Whatever does not lead on ends the session, so nothing passes behind a refusal.
+        // The state stays `Closing` unless a branch sets another, so no request can pass after a rejection.
         let reply = match (std::mem::replace(&mut self.stage, Stage::Over), key) {
             (Stage::New | Stage::Open(_), ApiKey::SaslHandshake) => self.shake_hands(header, body),
             (Stage::Proving(exchange), ApiKey::SaslAuthenticate) => {
@@ -101,7 +108,8 @@ impl Session {
         Some((reply, Duration::ZERO))
     }
 
-    /// The end of the connection, unless it is logged in and may send a request of this name.
+    /// Returns a reply that closes the connection, unless it is authenticated and its session is still valid.
+    /// `request` names the request in the close reason.
     pub(crate) fn refusal(&mut self, request: &str, received_at: Instant) -> Option<Reply> {
         let who = || quoted(self.proven().map_or("", |proven| &proven.principal));
         let why = match self.stage {
@@ -144,7 +152,7 @@ impl Session {
             Some(_) if header.version == 0 && self.proven.is_some() => answer(ErrorCode::IllegalSaslState)
                 .then_close("re-authentication needs version 1 of SaslHandshake"),
             Some(Mechanism::Scram(_)) if !self.security.is_informed() => Reply::close(UNINFORMED),
-            // Clients connect again after a closed connection. A refused login would end them.
+            // Clients reconnect after a closed connection, whereas they treat a failed authentication as fatal.
             Some(Mechanism::OAuthBearer) if self.lacks_oauth_keys() => {
                 Reply::close("the OAuth provider has not given its keys yet, so no token can be checked")
             }
@@ -254,7 +262,7 @@ impl Session {
             ErrorCode::SaslAuthenticationFailed,
             format!("authentication by {mechanism} has failed: {}", failure.told),
         );
-        // Version 0 has no way to say no.
+        // After a version 0 handshake, the protocol has no way to send an error.
         if self.phase.is_bare { Reply::close(why) } else { reply(header, &told).then_close(why) }
     }
 }

@@ -1,4 +1,4 @@
-//! A node's side of logins and ACLs. The decisions are in [`highwater_core::security`].
+//! A node's authentication and ACL enforcement. The decision logic is in [`highwater_core::security`].
 
 mod attempts;
 mod http;
@@ -31,11 +31,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// Why a connection is closed while [`NodeSecurity::is_informed`] is false. Clients connect again; a refusal would end them.
+/// The reason given for closing a connection while [`NodeSecurity::has_current_metadata`] is false. Clients
+/// reconnect after a close, whereas they treat a rejection as fatal.
 pub(crate) const UNINFORMED: &str =
     "this broker has just started, and waits for the present users and ACLs from the controller";
 
-/// What all connections of a node share.
+/// The authentication and authorization state that all connections of a node share.
 #[derive(Debug)]
 pub struct NodeSecurity {
     view: Arc<View>,
@@ -68,7 +69,8 @@ impl NodeSecurity {
         security
     }
 
-    /// Follows records whose image is published.
+    /// Reacts to metadata records whose image has been published: revokes removed accounts, and warns if this
+    /// node ignores ACLs.
     pub(crate) fn applied(&self, records: &[Record], changes: &Changes) {
         let is_about_security = records.iter().any(|record| matches!(record, Record::Security(_)));
         if planted!(RemovedAccountEnds, false, is_about_security) || changes.are_settings {
@@ -80,7 +82,8 @@ impl NodeSecurity {
         }
     }
 
-    /// Notes a login, so that the removal of its account ends the connection.
+    /// Registers an authenticated account and returns its shared status, which is revoked when the account is
+    /// removed.
     fn enter(&self, account: Account) -> Arc<Standing> {
         let mut logged_in = self.logged_in.lock();
         // The account may have been removed since its password was checked.
@@ -92,7 +95,7 @@ impl NodeSecurity {
         Arc::new(standing)
     }
 
-    /// Tells whether an account exists in this image.
+    /// Returns a predicate that tests whether an account exists in `image`.
     fn accounts_of<'a>(&'a self, image: &'a MetadataImage) -> impl FnMut(&Account) -> bool + 'a {
         let mut jaas_options: SortedMap<Arc<str>, ConfigMap> = SortedMap::new();
         move |account| match account {
@@ -115,7 +118,8 @@ impl NodeSecurity {
         }
     }
 
-    /// Why this node is a way around the ACLs of its cluster, if it is one.
+    /// Returns a warning if this node has no authorizer although its cluster uses ACLs, so that clients can
+    /// bypass them through this node.
     pub fn ignored_acls(&self) -> Option<String> {
         if self.has_acls() {
             return None;
@@ -135,7 +139,7 @@ impl NodeSecurity {
         ))
     }
 
-    /// A running broker that checks ACLs, if this node checks none.
+    /// Returns an unfenced broker that enforces ACLs, if this node has no authorizer. Otherwise returns `None`.
     pub fn stricter_broker(&self) -> Option<BrokerId> {
         if self.has_acls() {
             return None;
@@ -156,7 +160,7 @@ impl NodeSecurity {
         }
     }
 
-    /// Lets clients of a listener log in by OAUTHBEARER.
+    /// Sets the token validator with which clients of `listener` authenticate through OAUTHBEARER.
     pub fn check_bearers(&self, listener: &str, validator: Arc<dyn BearerValidator>) {
         self.bearers.lock().insert(listener.to_owned(), validator);
     }
@@ -165,14 +169,15 @@ impl NodeSecurity {
         self.authorizer.is_some()
     }
 
-    /// What a client may do; `None` if everything.
+    /// Returns a client's permissions, or `None` if it may do everything because it is a super user or there is
+    /// no authorizer.
     pub(crate) fn rights(self: &Arc<Self>, principal: &Arc<str>, host: IpAddr) -> Option<Arc<Rights>> {
         let authorizer = self.authorizer.clone().filter(|authorizer| !authorizer.is_super_user(principal))?;
         Some(Arc::new(Rights::new(self.clone(), authorizer, principal.clone(), host)))
     }
 
-    /// Counts a request that a bound token does not cover, and logs it unless the same was logged lately. Keys are users' data, and
-    /// stay out of the log.
+    /// Counts the denial of a request that a key-bound token does not cover, and logs it with a rate limit. The
+    /// key is user data and is never logged.
     pub fn report_bound_token(&self, principal: &str, host: IpAddr, wish: &str) {
         self.counters.access_denials.fetch_add(1, Relaxed);
         let what = format!(
@@ -185,7 +190,8 @@ impl NodeSecurity {
         }
     }
 
-    /// Whether the metadata are as new as the process. Older ones may lack a user, or have a right that was taken away.
+    /// Whether the metadata has caught up with this process's registration. Older metadata may lack a user, or
+    /// contain a permission that was since revoked.
     pub fn is_informed(&self) -> bool {
         self.is_informed.load(Relaxed) || {
             let (epoch, image) = (self.view.broker_epoch(), self.view.image());

@@ -1,7 +1,8 @@
-//! A person in the web UI, for whom a node's own client connects to the brokers.
+//! The identity of a web UI user, on whose behalf a node's internal client connects to the brokers.
 //!
-//! The client has passed the listener for nodes, so it may do everything. It then names the person in a SaslAuthenticate, and from
-//! there on the connection has that person's ACLs, quotas and address. Earlier releases answer with ILLEGAL_SASL_STATE.
+//! The client connects through the inter-node listener, so it starts with all permissions. It then names the
+//! user in a SaslAuthenticate request, after which the connection has that user's ACLs, quotas and address.
+//! Earlier releases respond with ILLEGAL_SASL_STATE.
 
 use super::{NodeSecurity, Rights};
 use crate::audit::Actor;
@@ -13,47 +14,50 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What stands before the postcard of a [`Person`].
+/// The prefix of a postcard-encoded [`UiUser`] in the bytes of a SaslAuthenticate request.
 const MAGIC: &[u8] = b"HWP1";
-/// Of SaslAuthenticate.
+/// The version of the SaslAuthenticate request that names the user.
 const VERSION: i16 = 1;
 
-/// See the [module](self).
+/// A user on whose behalf a node's internal client connects to the brokers. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Person {
-    /// Who it is.
+    /// The user's identity and the way in which it was established.
     pub identity: Identity,
-    /// Where the browser is.
+    /// The IP address of the user's browser or HTTP client.
     pub host: IpAddr,
 }
 
-/// How somebody has got into the web UI. Other nodes read the position of a variant, so new ones go last.
+/// How a user authenticated to the web UI. Other nodes decode variants by position, so new variants must be
+/// appended.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Identity {
-    /// As the user with this principal.
+    /// The user authenticated as this principal.
     User(String),
-    /// With `highwater.admin.password`.
+    /// The user authenticated with `highwater.admin.password`.
     Admin,
-    /// From the node's own machine, where no password is needed.
+    /// The user connected from the node's own machine, which requires no password.
     Local,
-    /// Not in the web UI: the owner of a consumer instance, named for the audit log. The HTTP port has checked its permissions.
+    /// Not a web UI user, but the principal that owns an HTTP consumer instance, named for the audit log. The
+    /// HTTP port has already checked its permissions.
     OverHttp(String),
 }
 
 impl Person {
-    /// The request that names this person.
+    /// Returns the SaslAuthenticate request that makes a connection act as this user.
     pub fn request(&self) -> SaslAuthenticateRequest {
         let auth_bytes =
-            [MAGIC, &postcard::to_allocvec(self).expect("postcard can write all of it")].concat().into();
+            [MAGIC, &postcard::to_allocvec(self).expect("postcard can serialize a UI user")].concat().into();
         SaslAuthenticateRequest { auth_bytes }
     }
 
-    /// The same as a frame, its length first.
+    /// Returns [`Self::request`] as a length-prefixed frame.
     pub fn introduction(&self) -> Bytes {
         request_frame(&self.request(), VERSION, 0, None).expect("a principal fits in a request")
     }
 
-    /// Whether the answer to that, without its length, says that the connection now is the person's.
+    /// Whether the response to [`Self::request`], given without its length prefix, confirms that the connection
+    /// now acts as the user.
     pub fn is_accepted(answer: Vec<u8>) -> bool {
         decode_response::<SaslAuthenticateRequest>(&answer.into(), VERSION)
             .is_ok_and(|(_, response)| !response.error_code.is_error())
@@ -63,7 +67,7 @@ impl Person {
         postcard::from_bytes(bytes.strip_prefix(MAGIC)?).ok()
     }
 
-    /// The principal, if the person is a user whose ACLs the brokers check.
+    /// Returns the principal if this is a user whose ACLs the brokers check.
     pub fn user(&self) -> Option<&str> {
         match &self.identity {
             Identity::User(principal) => Some(principal),
@@ -71,7 +75,7 @@ impl Person {
         }
     }
 
-    /// Whose permissions apply.
+    /// Returns the principal whose permissions apply: the user's own, or else the node's.
     pub(crate) fn principal(&self) -> Arc<str> {
         self.user().unwrap_or(NODE).into()
     }
@@ -91,27 +95,27 @@ impl Person {
     }
 }
 
-/// What a person may do by the present ACLs. The default is everything.
+/// The permissions of a web UI or HTTP user under the current ACLs. The default allows everything.
 #[derive(Clone, Debug, Default)]
 pub struct Permissions(Option<Arc<Rights>>);
 
 impl Permissions {
-    /// Those of a person on this node.
+    /// Returns the permissions of a web UI user on this node.
     pub fn of(person: &Person, security: &Arc<NodeSecurity>) -> Self {
         Self::of_client(&person.principal(), person.host, security)
     }
 
-    /// Those of a principal at an address.
+    /// Returns the permissions of `principal` when it connects from `host`.
     pub fn of_client(principal: &Arc<str>, host: IpAddr, security: &Arc<NodeSecurity>) -> Self {
         Self(security.rights(principal, host))
     }
 
-    /// Whether any ACL applies.
+    /// Whether ACLs are checked for this user. `false` for a super user, or if the node has no authorizer.
     pub const fn are_restricted(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Decides as for a request of Kafka's protocol.
+    /// Whether the ACLs allow the operation, decided in the same way as for a Kafka request.
     pub fn allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.0.as_ref().is_none_or(|rights| rights.allow(operation, resource))
     }
@@ -121,7 +125,7 @@ impl Permissions {
         self.report_of("WebUI", operation, resource);
     }
 
-    /// Counts and logs the denial of a request of this name.
+    /// Counts and logs a denial. `request` names the denied request in the log.
     pub fn report_of(&self, request: &str, operation: Operation, resource: Resource<'_>) {
         if let Some(rights) = &self.0 {
             rights.report(request, operation, resource);

@@ -1,4 +1,5 @@
-//! Ends the connections of a user that is removed. Kafka lets them go on until they must log in again, which by default is never.
+//! Closes the connections of a user whose account is removed. Kafka keeps them open until they must
+//! re-authenticate, which by default is never.
 
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::Hash;
@@ -6,10 +7,11 @@ use highwater_core::sorted::SortedMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// What a login has rested on. A new password is the same account: a rotation must not end running clients.
+/// The account on which an authentication is based. A password change leaves the account the same, so that a
+/// rotation does not disconnect running clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Account {
-    /// A user in the JAAS entry of a listener.
+    /// A PLAIN user in the JAAS configuration of a listener.
     Plain {
         listener: Arc<str>,
         user: String,
@@ -24,7 +26,8 @@ pub(super) enum Account {
 }
 
 impl Account {
-    /// `None` for a token of OAUTHBEARER, whose session ends with the token.
+    /// Returns the account that a successful authentication used. Returns `None` for OAUTHBEARER, whose session
+    /// ends when its token expires.
     pub(super) fn of(mechanism: Mechanism, listener: &Arc<str>, user: &str, is_token: bool) -> Option<Self> {
         let user = user.to_owned();
         match mechanism {
@@ -36,7 +39,8 @@ impl Account {
     }
 }
 
-/// Shared by all connections of an account. Each looks at it before each request.
+/// The revocation flag that all connections of an account share. Each connection checks it before every
+/// request.
 #[derive(Debug, Default)]
 pub(super) struct Standing {
     is_revoked: AtomicBool,
@@ -52,7 +56,7 @@ impl Standing {
     }
 }
 
-/// The accounts that are logged in.
+/// The accounts that have authenticated connections, each with its shared status.
 #[derive(Debug, Default)]
 pub(super) struct LoggedIn(SortedMap<Account, Weak<Standing>>);
 
@@ -66,7 +70,7 @@ impl LoggedIn {
         })
     }
 
-    /// Revokes the accounts that no longer exist, and forgets those without connections.
+    /// Revokes the accounts that no longer exist, and removes the entries of accounts without connections.
     pub(super) fn revoke_unless(&mut self, mut exists: impl FnMut(&Account) -> bool) {
         self.0.retain(|account, standing| match standing.upgrade() {
             Some(standing) if !exists(account) => {

@@ -1,4 +1,4 @@
-//! What the client of one connection may do.
+//! Authorizes the operations of one connection's client against the ACLs, and caches the decisions.
 
 use super::NodeSecurity;
 use highwater_core::planted;
@@ -9,10 +9,12 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-/// The memory that the decisions of a connection may take, and what one takes beside its name.
+/// The size in bytes above which a connection's cache of authorization decisions is cleared.
 const CACHE_BYTES_MAX: usize = 128 << 10;
+/// The bytes that a cached decision counts in addition to its resource name.
 const DECISION_BYTES: usize = 64;
 
+/// The permissions of one client, identified by its principal and address.
 #[derive(Debug)]
 pub(crate) struct Rights {
     security: Arc<NodeSecurity>,
@@ -24,8 +26,8 @@ pub(crate) struct Rights {
 
 #[derive(Debug, Default)]
 struct Cache {
-    /// The ACLs from which the cached decisions follow. They are compared with the current ones by address: the weak pointer
-    /// keeps the allocation, so that newer ACLs cannot get the same address.
+    /// The ACLs from which the cached decisions were derived. They are compared with the current ACLs by
+    /// address; the weak pointer retains the allocation, so newer ACLs cannot reuse that address.
     acls: Weak<Acls>,
     decisions: SortedMap<(ResourceType, Operation), SortedMap<Box<str>, bool>>,
     bytes: usize,
@@ -45,7 +47,7 @@ impl Rights {
         Subject { principal: &self.principal, host: self.host }
     }
 
-    /// Decides by the present rules.
+    /// Whether the current ACLs allow the operation on the resource.
     pub(crate) fn allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let image = self.security.view.image();
         let (acls, mut cache) = (&image.security().acls, self.cache.lock());
@@ -64,7 +66,7 @@ impl Rights {
         allows
     }
 
-    /// Decides by rules that are not in force yet.
+    /// Whether `acls`, which are not in force yet, would allow the operation on the cluster.
     pub(crate) fn would_allow_on_cluster(&self, acls: &Acls, operation: Operation) -> bool {
         self.authorizer.decide(acls, self.subject(), operation, Resource::CLUSTER).allows()
     }
@@ -73,7 +75,7 @@ impl Rights {
         self.authorizer.allows_writing_somewhere(&self.security.view.image().security().acls, self.subject())
     }
 
-    /// Counts a refusal, and logs it unless the same one was logged lately.
+    /// Counts a denied operation, and logs it unless the same denial was logged recently.
     pub(crate) fn report(&self, request: &str, operation: Operation, resource: Resource<'_>) {
         let NodeSecurity { view, counters, refusals, .. } = &*self.security;
         counters.access_denials.fetch_add(1, Relaxed);

@@ -1,4 +1,4 @@
-//! The batches that a share group may take records of: their offsets, and where they lie.
+//! Finds the batches from which a share group can acquire records, with their offsets and storage locations.
 
 use crate::partition::Fetched;
 use crate::storage::log::FileRegion;
@@ -10,15 +10,15 @@ use highwater_core::share::Acquired;
 use highwater_tier::cold::Batches;
 use std::io;
 
-/// How much is read at a time to find the headers of small batches.
+/// The number of bytes read at a time while scanning headers, so that one read covers many small batches.
 const PEEK_BYTES: usize = 4096;
 
-/// Where whole batches lie.
+/// The location of one or more complete record batches.
 #[derive(Clone, Debug)]
 pub(crate) enum Stored {
-    /// In a segment file.
+    /// The batches are in this region of a local segment file.
     File(FileRegion),
-    /// In a block from the object store.
+    /// The batches are these bytes of a block that was read from the object store.
     Cold(Bytes),
 }
 
@@ -38,25 +38,27 @@ impl Stored {
     }
 }
 
-/// A batch of the log.
+/// The offset range and location of one record batch.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
-    /// Its first offset.
+    /// The batch's base offset.
     pub(super) first: Offset,
     pub(super) last: Offset,
     stored: Stored,
 }
 
-/// What a read has for a share group.
+/// The result of scanning a read for a share group: the deliverable batches and the gaps between them.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// The batches with records.
+    /// The batches that contain deliverable records.
     pub(super) batches: Vec<Batch>,
-    /// Offsets between them for which there are no records, or only aborted ones, each from the first to the last.
+    /// The inclusive offset ranges without deliverable records: gaps in the log, control batches and aborted
+    /// batches.
     pub(super) missing: Vec<(Offset, Offset)>,
 }
 
-/// The batches of a plan from `from` on, as many as it takes to have so many offsets. Reads nothing but headers.
+/// Scans the batches of a local read from offset `from`, until they cover `offsets_max` offsets. Reads only the
+/// batch headers.
 pub(super) fn batches_of(fetched: &Fetched, from: Offset, offsets_max: usize) -> io::Result<Found> {
     let mut sorting = Sorting::new(from, &fetched.aborted);
     for region in &fetched.plan.regions {
@@ -71,7 +73,7 @@ pub(super) fn batches_of(fetched: &Fetched, from: Offset, offsets_max: usize) ->
     Ok(sorting.found)
 }
 
-/// The same of batches from the object store.
+/// Scans the batches that were read from the object store, from offset `from`.
 pub(super) fn cold_batches_of(batches: &Batches, from: Offset) -> Found {
     let mut sorting = Sorting::new(from, &batches.aborted);
     for (header, batch) in whole_batches(batches.bytes.clone()) {
@@ -80,13 +82,13 @@ pub(super) fn cold_batches_of(batches: &Batches, from: Offset) -> Found {
     sorting.found
 }
 
-/// Tells the batches with records from the offsets that have none.
+/// Separates the batches with deliverable records from the offset ranges without any.
 struct Sorting {
     from: Offset,
     aborted: AbortedBatches,
-    /// The offset behind the batches so far.
+    /// The offset after the last batch classified so far.
     next: Offset,
-    /// How many offsets the batches with records have.
+    /// The number of offsets, from `from` on, that the deliverable batches cover.
     offsets: usize,
     found: Found,
 }
@@ -111,7 +113,8 @@ impl Sorting {
     }
 }
 
-/// What is to be sent of these batches for a member to have the records that it acquired.
+/// Returns the locations of the batches that contain the acquired records. Adjacent regions of a file are
+/// merged.
 pub(super) fn stored_with(batches: &[Batch], acquired: &[Acquired]) -> Vec<Stored> {
     let mut stored: Vec<Stored> = Vec::new();
     let mut acquired = acquired.iter().peekable();
@@ -136,7 +139,7 @@ impl FileRegion {
     }
 }
 
-/// Walks over the batches of a region.
+/// Iterates over the batch headers in a file region, reading a small window at a time.
 pub(crate) struct Headers<'a> {
     region: &'a FileRegion,
     at: usize,
@@ -149,13 +152,13 @@ impl<'a> Headers<'a> {
         Self { region, at: 0, window: Vec::new(), window_at: 0 }
     }
 
-    /// Whether the next header has to be read from the disk.
+    /// Whether the next header is outside the buffered window and requires a disk read.
     pub(crate) const fn has_to_read(&self) -> bool {
         let end = self.at + HEADER_BYTES;
         end <= self.region.len && end > self.window_at + self.window.len()
     }
 
-    /// The next batch's header, and where the batch lies.
+    /// Returns the next batch's header and file region, or `None` after the last complete batch.
     pub(crate) fn next(&mut self) -> io::Result<Option<(BatchHeader, FileRegion)>> {
         let left = self.region.len.saturating_sub(self.at);
         if left < HEADER_BYTES {
@@ -169,7 +172,7 @@ impl<'a> Headers<'a> {
         }
         let header = BatchHeader::parse(&self.window[self.at - self.window_at..]);
         let header = header.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
-        // The last one may be cut off.
+        // The region may end in the middle of its last batch.
         if header.size_bytes() > left {
             return Ok(None);
         }

@@ -1,11 +1,12 @@
-//! One partition as one share group sees it, beside the partition's leader: the cell that decides who gets which records, behind
-//! its lock, with the way to the log, to the group's state and to its dead letters.
+//! The leader's cell for one partition and one share group. It wraps the state machine that assigns records to
+//! members in a lock, and connects it to the log, the share coordinator and the dead-letter queue.
 //!
-//! A fetch looks at what there is ([`ShareCell::look`]), and takes of it ([`ShareCell::acquire`]). One that finds nothing
-//! waits here ([`ShareCell::wait`]), and is called when records arrive, come back, or a lock runs out. Those who wait are
-//! called one after the other, as long as there is something left.
+//! A fetch first finds the available batches ([`ShareCell::peek`]) and then acquires records from them
+//! ([`ShareCell::acquire`]). A fetch that finds nothing waits ([`ShareCell::wait`]), and is woken when records
+//! are appended or released, or when a lock expires. Waiting fetches are woken one at a time, for as long as
+//! records remain.
 //!
-//! Records in the object store that cannot be read now are never passed over: the group waits for them.
+//! Records in the object store that are temporarily unreadable are never skipped: the group waits for them.
 
 use super::batches::{Batch, Found, Stored, batches_of, cold_batches_of, stored_with};
 use super::letters::{self, Source, Unwritten, Written};
@@ -30,16 +31,16 @@ use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{ColdLog, Goal, TimeSearch, Unread, Wanted};
 use std::sync::{Arc, Weak};
 
-/// Hears what became of an acknowledgement.
+/// The callback that receives the result of an acknowledgement.
 pub(crate) type Acknowledged = Box<dyn FnOnce(Result<(), AcknowledgementError>) + Send>;
 
-/// A fetch that waits, and the number by which it knows this partition.
+/// A waiting fetch, and the index of this partition within that fetch.
 type Waits = (Weak<dyn Woken>, usize);
 
-/// What lies behind the lock.
+/// The state under a [`ShareCell`]'s lock.
 type State = cell::ShareCell<Acknowledged, Waits>;
 
-/// A partition as one share group sees it. See the [module](self).
+/// Serves one partition to one share group on the partition's leader. See the [module](self).
 pub(crate) struct ShareCell {
     me: Weak<Self>,
     key: ShareKey,
@@ -49,20 +50,21 @@ pub(crate) struct ShareCell {
     states: Arc<ShareStates>,
     shell: Arc<Shell>,
     cell: CellLock<State>,
-    /// When the search for the group's first offset began, and how far it has come, while it waits for the object store.
+    /// The start time and progress of the search for the group's start offset, retained while that search waits
+    /// for the object store.
     beginning: Mutex<Option<(Timestamp, TimeSearch)>>,
 }
 
-/// What a fetch sees.
+/// The batches that are available to a share fetch in one partition, before it acquires any records.
 pub(crate) struct Look {
-    /// Where it has looked; `None` if nothing can be had now.
+    /// The offset from which the log was read, or `None` if no record can be acquired now.
     at: Option<Offset>,
-    /// How far the partition can be read.
+    /// The offset up to which the partition is readable.
     end: Offset,
     batches: Vec<Batch>,
-    /// How many bytes there are.
+    /// The number of bytes available to the fetch, or 0 if there are no batches.
     pub(crate) bytes: usize,
-    /// The read of the object store that has answered "later".
+    /// The goal of the object store read that is still pending, if the fetch has to wait for one.
     later: Option<Goal>,
 }
 
@@ -76,7 +78,7 @@ impl std::fmt::Debug for ShareCell {
 }
 
 impl ShareCell {
-    /// A cell that is about to claim the group's state.
+    /// Creates a cell. The caller must then call [`ShareCell::claim`] to load the group's state.
     pub(super) fn new(
         key: ShareKey,
         leader_epoch: LeaderEpoch,
@@ -98,22 +100,22 @@ impl ShareCell {
         })
     }
 
-    /// The totals of the partition's topic.
+    /// Returns the traffic counters of the partition's topic.
     pub(crate) fn traffic(&self) -> &Arc<Traffic> {
         self.partition.traffic()
     }
 
-    /// Which partition, and which group.
+    /// Returns the group and partition that this cell serves.
     pub(super) const fn key(&self) -> &ShareKey {
         &self.key
     }
 
-    /// Whether it speaks for the partition's leadership of this epoch.
+    /// Whether this cell is still the one to use in `leader_epoch`. If not, the caller creates a new cell.
     pub(super) fn is_of(&self, leader_epoch: LeaderEpoch) -> bool {
         self.cell.lock().is_ok_and(|state| !state.is_spent(leader_epoch))
     }
 
-    /// Asks for the group's state.
+    /// Claims the group's state from the share coordinator for this leader epoch.
     pub(super) fn claim(&self) {
         let Ok(request) = self.cell.lock().map(|state| state.claim()) else { return };
         let me = self.me.clone();
@@ -136,7 +138,8 @@ impl ShareCell {
         }
     }
 
-    /// Asked before work is tried again. Without a member, nothing else would tell the cell of an election.
+    /// Ends the cell if the partition has a newer leader epoch or no longer exists, and returns whether it did.
+    /// Called before retries, because a cell without members would not otherwise learn of an election.
     fn ends_if_replaced(&self) -> bool {
         let is_replaced = self.shares.upgrade().is_some_and(|shares| {
             shares
@@ -172,7 +175,8 @@ impl ShareCell {
                 Ok(listed) => Ok(listed.offset),
                 Err(Unlisted::Failed(code)) => Err(code),
                 Err(Unlisted::Later(_)) => {
-                    // The next claim asks for the same time, and so finds the store's answer.
+                    // The next claim searches for the same timestamp, and therefore finds the result of this
+                    // object store read.
                     *self.beginning.lock() = Some((now, search));
                     Err(ErrorCode::OffsetNotAvailable)
                 }
@@ -185,12 +189,13 @@ impl ShareCell {
         config.unwrap_or_else(|CellBroken| Arc::new(ShareGroupConfig::default()))
     }
 
-    /// The group has other settings.
+    /// Applies the group's changed configuration.
     pub(super) fn configure(&self, config: &Arc<ShareGroupConfig>) {
         self.step(|state, now| state.configure(now, config));
     }
 
-    /// What there is for a member that wants so many records, in so many bytes.
+    /// Finds the batches that are available to a fetch of up to `records_max` records and `bytes_max` bytes,
+    /// without acquiring records.
     pub(crate) fn look(
         &self,
         records_max: usize,
@@ -241,19 +246,21 @@ impl ShareCell {
         let at = wanted.offset;
         match self.partition.read_cold(log, wanted) {
             Ok(batches) => {
-                // The answer ends with its block, so waiting would not make it longer.
+                // A cold read stops at the end of its block, so waiting would not add data. Report the full
+                // limit as available.
                 let bytes_there = batches.bytes.len().max(wanted.limit.bytes_max);
                 return self.look_at(cold_batches_of(&batches, at), bytes_there, nothing);
             }
             Err(Unread::Later(goal)) => return Look { later: Some(goal), ..nothing },
-            Err(Unread::Unavailable) => {} // the store has its own alarm
+            Err(Unread::Unavailable) => {} // The object store raises its own alarm.
             Err(Unread::Lost { next }) => self.pass(at, next),
             Err(Unread::Damaged { next }) => self.tell_blocked(at, next),
         }
         nothing
     }
 
-    /// An object may be put back, and with a wrong bucket all are missing. So only an operator gives such records up.
+    /// Logs that the group is blocked by a damaged or missing object. Only an operator may skip such records:
+    /// the object may be restored, and with a misconfigured bucket every object appears to be missing.
     fn tell_blocked(&self, at: Offset, next: Offset) {
         let (group, topic, partition) =
             (&self.key.group_id, self.partition.topic(), self.key.partition.partition.0);
@@ -266,7 +273,8 @@ impl ShareCell {
         }
     }
 
-    /// What a fetch sees of the batches that were found. The machine learns which offsets have no records.
+    /// Builds the fetch's view from the scanned batches, and reports the offsets without records to the
+    /// machine.
     fn look_at(&self, Found { batches, missing }: Found, bytes_there: usize, nothing: Look) -> Look {
         if !missing.is_empty() {
             self.step(|state, now| {
@@ -277,7 +285,8 @@ impl ShareCell {
         Look { batches, bytes, ..nothing }
     }
 
-    /// The records at `at` are lost. The group goes on behind them, as behind those that compaction has taken.
+    /// Skips the corrupt records at `at`, as if compaction had removed them. Returns `false` if no later offset
+    /// is readable.
     fn pass_lost(&self, at: Offset) -> bool {
         let Some(next) = self.partition.readable_from(at).filter(|next| *next > at) else { return false };
         self.pass(at, next);
@@ -289,12 +298,13 @@ impl ShareCell {
         let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
         tracing::error!(
             %topic, partition, group = %self.key.group_id, first = at.0, last = last.0,
-            "a share group does not get records that a disk has damaged"
+            "a share group skips records that are damaged on disk"
         );
         self.step(|state, now| state.input(now, Input::Missing(at, last)));
     }
 
-    /// The log begins behind what the group wants to read, or ends before it.
+    /// Handles a read at an offset outside the log. If the log now starts after that offset, reports the new
+    /// log start to the machine.
     fn out_of_range(&self, at: Offset, nothing: Look) -> Result<Look, ErrorCode> {
         let (high_watermark, log_start) = self.partition.watermarks()?;
         if at < log_start {
@@ -303,7 +313,8 @@ impl ShareCell {
         Ok(Look { at: Some(at), end: high_watermark, ..nothing })
     }
 
-    /// Gives a member what it can have of that; where its records lie comes with them.
+    /// Acquires records from the batches in `view` for a member. Returns the acquired ranges and the locations
+    /// of their batches.
     pub(crate) fn acquire(
         &self,
         by: Holder,
@@ -319,7 +330,8 @@ impl ShareCell {
         (acquired, stored)
     }
 
-    /// Has `fetch` called when there is more than it saw. `false` if that is so already.
+    /// Registers `fetch` to be woken when more is available than `view` showed. Returns `false` if that is
+    /// already the case.
     pub(crate) fn wait(&self, fetch: Weak<dyn Woken>, index: usize, look: &Look) -> bool {
         let now = self.shell.clock.now();
         let waits = self.cell.lock().is_ok_and(|mut state| {
@@ -336,7 +348,7 @@ impl ShareCell {
         waits
     }
 
-    /// Has the partition tell when the read with this goal no longer waits for the object store.
+    /// Registers a watch that fires when the object store read for `goal` has completed.
     fn watch_store(&self, goal: Goal) {
         if !self.cell.lock().is_ok_and(|mut state| state.watch_store()) {
             return self.partition.wake_if_answered(goal);
@@ -347,7 +359,7 @@ impl ShareCell {
         }
     }
 
-    /// Has the partition tell of new records, if somebody waits for them.
+    /// Registers a watch for new records at the partition, if any fetch is waiting for them.
     fn watch(&self) {
         let now = self.shell.clock.now();
         let wanted = self.cell.lock().ok().and_then(|mut state| state.watch(now));
@@ -361,14 +373,14 @@ impl ShareCell {
         }
     }
 
-    /// Takes the watch away from the partition: the cell is left.
+    /// Removes the cell's watch from the partition, because the cell is no longer in use.
     pub(super) fn unwatch(&self) {
         if let Some(token) = self.cell.lock().ok().and_then(|mut state| state.unwatch()) {
             self.partition.forget(token);
         }
     }
 
-    /// Calls those who wait, one after the other, as long as something is left.
+    /// Wakes the waiting fetches one at a time, for as long as records remain.
     fn call_waiting(&self) {
         let count = self.cell.lock().map_or(0, |state| state.waiting());
         for _ in 0..count {
@@ -393,7 +405,7 @@ impl ShareCell {
         }
     }
 
-    /// A member says what became of its records; `then` hears whether that holds.
+    /// Applies a member's acknowledgements. `on_result` receives whether they were accepted and persisted.
     pub(crate) fn acknowledge(
         &self,
         by: Holder,
@@ -413,35 +425,36 @@ impl ShareCell {
         }
     }
 
-    /// Records that a member was to have never left the broker.
+    /// Makes records available again that were acquired for a member but never sent to it.
     pub(crate) fn give_back(&self, by: Holder, acquired: Vec<Acquired>) {
         self.step(|state, now| state.input(now, Input::Return { by, acquired }));
     }
 
-    /// What the group does here, if it is served.
+    /// Returns the stats of this share partition, or `None` if the cell is not serving.
     pub(crate) fn figures(&self) -> Option<ShareFigures> {
         let now = self.shell.clock.now();
         self.cell.lock().ok()?.machine().map(|machine| machine.figures(now))
     }
 
-    /// A member's session is over. `is_left` if nobody of its group reads here now.
+    /// Releases the records of a member whose session has ended. `is_unused` is `true` if no other member of
+    /// the group reads this partition.
     pub(super) fn release(&self, by: Holder, is_left: bool) {
         self.step(|state, now| state.release(now, by, is_left));
     }
 
-    /// Somebody reads here (again).
+    /// Records that a member is reading this partition, possibly after a period without readers.
     pub(super) fn enter(&self) {
         if let Ok(mut state) = self.cell.lock() {
             state.enter();
         }
     }
 
-    /// Whether nothing would be lost if the next member found a new cell.
+    /// Whether the cell can be dropped and later recreated without losing any state.
     pub(super) fn is_idle(&self) -> bool {
         self.cell.lock().map_or(true, |state| state.is_idle())
     }
 
-    /// Ends the cell: whoever waits here hears why.
+    /// Ends the cell and unregisters it. Waiting requests fail with `code`.
     pub(super) fn end(&self, code: ErrorCode) {
         if self.step(|state, _| state.end(code)) != Some(true) {
             return;
@@ -452,7 +465,8 @@ impl ShareCell {
         }
     }
 
-    /// Takes a step under the lock, then does what comes of it, unless somebody else is at that.
+    /// Runs `step` under the lock, then runs the resulting tasks unless another thread is already running them.
+    /// Returns `None` if the cell is poisoned.
     fn step<R>(&self, step: impl FnOnce(&mut State, Now) -> R) -> Option<R> {
         let now = self.shell.clock.now();
         let (result, is_mine, is_left) = {
@@ -469,7 +483,7 @@ impl ShareCell {
                 self.carry_out(task);
             }
         }
-        // The last thing that a cell waited for may have had no effect.
+        // Check for idleness here, because the last event that the cell waited for may have produced no task.
         if is_left
             && self.is_idle()
             && let Some(shares) = self.shares.upgrade()
@@ -506,7 +520,8 @@ impl ShareCell {
         }
     }
 
-    /// Has dead letters written, away from whoever brought them up: their records are to be read from the disk.
+    /// Schedules the writing of dead letters on the job queue, off the caller's thread, because their records
+    /// must be read from disk.
     fn bury(&self, letters: Vec<Bury>) {
         if let Some(me) = self.me.upgrade() {
             self.shell.jobs.submit(move || me.write_letters(letters));
@@ -553,7 +568,7 @@ impl ShareCell {
         });
     }
 
-    /// The records of these letters are on their way from the object store.
+    /// Retries these dead letters once the object store read for their records has completed.
     fn bury_when_loaded(&self, goal: Goal, letters: Vec<Bury>) {
         let watcher = Arc::new(LettersWatcher { cell: self.me.clone(), letters });
         if let Err(code) = self.partition.watch_store(goal, Waiter::Fetch(watcher, 0)) {
@@ -563,16 +578,17 @@ impl ShareCell {
 
     fn tell_unwritten(&self, why: &Unwritten) {
         if matches!(why, Unwritten::Creating | Unwritten::Uncommitted) {
-            return; // that passes by itself, and a failed creation has a message of its own
+            return; // These errors are transient, and a failed topic creation is logged separately.
         }
         let group = &self.key.group_id;
         if let Some(suppressed) = self.shell.notice_is_due(format!("dead letters of {group}")) {
             let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
-            tracing::warn!(group, %topic, partition, suppressed, "dead letters wait, and their records with them: {why}");
+            tracing::warn!(group, %topic, partition, suppressed, "dead letters wait, and their records stay pending: {why}");
         }
     }
 
-    /// Letters that fail without end would make letters without end.
+    /// Logs the records that got no dead letter because they are dead letters that have failed again. Writing
+    /// further dead letters for them would loop forever.
     fn tell_stayed(&self, records: u64) {
         let group = &self.key.group_id;
         if records > 0
@@ -602,14 +618,14 @@ impl ShareCell {
     }
 }
 
-/// Hears of a partition's news. It does not keep the cell alive.
+/// Wakes a share cell's waiting fetches when its partition changes. Does not keep the cell alive.
 struct Watcher {
     cell: Weak<ShareCell>,
     number: u64,
 }
 
 impl Woken for Watcher {
-    /// The partition has new records, or another role.
+    /// Called when the partition has new records or its role has changed.
     fn wake(&self, _index: usize) {
         let Some(cell) = self.cell.upgrade() else { return };
         if let Ok(mut state) = cell.cell.lock() {
@@ -619,7 +635,7 @@ impl Woken for Watcher {
     }
 }
 
-/// Hears that the object store has answered the reads of fetches.
+/// Wakes a share cell's waiting fetches when a read from the object store has completed.
 struct StoreWatcher(Weak<ShareCell>);
 
 impl Woken for StoreWatcher {
@@ -632,7 +648,7 @@ impl Woken for StoreWatcher {
     }
 }
 
-/// Hears that it has answered the read for these dead letters.
+/// Retries dead letters when the object store read for their records has completed.
 struct LettersWatcher {
     cell: Weak<ShareCell>,
     letters: Vec<Bury>,
@@ -654,7 +670,7 @@ impl Timed for ShareCell {
     }
 }
 
-/// Whether an error means that another broker leads by now.
+/// Whether an error code means that this broker no longer leads the partition in the cell's leader epoch.
 pub(super) const fn is_deposed(code: ErrorCode) -> bool {
     matches!(
         code,

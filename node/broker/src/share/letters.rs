@@ -1,12 +1,11 @@
-//! Dead letters: records that a share group gives up, written to the group's topic for them (KIP-1191).
+//! Writes dead letters: the records that a share group gives up go to the group's dead-letter topic (KIP-1191).
 //!
-//! ```text
-//!  ShareCell ─Bury─▶ read the records ─▶ one batch for each piece ─▶ the leader of the letters' partition, here or elsewhere
-//!            ◀─Buried / BuryFailed── stored on all in-sync replicas, or not: then it is tried again
-//! ```
+//! The share cell requests dead letters for ranges of records. This module reads the records, builds one batch
+//! at a time, and sends it to the leader of the dead-letter partition, which may be this broker. The cell then
+//! learns whether all in-sync replicas have stored the batch, and retries if not.
 //!
-//! Until its letter is stored, a record stays with the group: nobody gets it, and it holds nobody up. After a fail-over in
-//! between there may be a second letter, never none.
+//! Until its dead letter is stored, a record stays pending in the group: no member receives it, and it blocks
+//! no other record. A failover in between can cause a duplicate dead letter, but never a missing one.
 
 use super::Shares;
 use super::cell::is_deposed;
@@ -26,43 +25,46 @@ use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{Goal, Unread, Wanted};
 use std::fmt;
 
-/// No field of a record needs more bytes for its length.
+/// The maximum number of bytes that encode the length of a record's key, value or header field.
 const FIELD_OVERHEAD_BYTES: usize = 5;
 
-/// Nor a record for what else is in it, its part of the batch's header included.
+/// An upper bound on the bytes that a record needs besides its key, value and headers, including its share of
+/// the batch header.
 const RECORD_OVERHEAD_BYTES: usize = 100;
 
-/// What a letter needs beside the record itself: its headers, and the batch around it.
+/// The bytes that a dead letter may need in addition to the original record, for its headers and the enclosing
+/// batch.
 const LETTER_OVERHEAD_BYTES: i32 = 64 << 10;
 
-/// Why dead letters are not written. They are tried again.
+/// The reason why dead letters were not written. The write is retried.
 #[derive(Debug)]
 pub(super) enum Unwritten {
-    /// The topic is being created.
+    /// The dead-letter topic is being created.
     Creating,
-    /// There is no topic, and the broker creates none.
+    /// The dead-letter topic does not exist, and its automatic creation is disabled.
     NoTopic(String),
-    /// The topic does not let groups write.
+    /// The topic's configuration does not allow its use as a dead-letter topic.
     NotAllowed(String),
-    /// The partition's new leader does not know yet that the records are committed.
+    /// The source partition's new leader does not know yet that the records are committed.
     Uncommitted,
-    /// The records are on their way from the object store.
+    /// The records are still being read from the object store.
     Later(Goal),
-    /// Nobody leads the letters' partition.
+    /// The target partition in the dead-letter topic has no leader.
     NoLeader(String),
-    /// This topic is compacted, and the letters have no keys: their records have none, or are not copied.
+    /// The dead-letter topic is compacted, but the dead letters have no keys, because their records have none
+    /// or are not copied.
     NoKey { topic: String, copies_record: bool },
-    /// The leader of the letters' partition has not stored them.
+    /// The leader of the dead-letter partition rejected the batch or did not reply.
     Refused(String, ErrorCode),
-    /// A letter is larger than this topic takes.
+    /// A dead letter exceeds the size limit of the dead-letter topic.
     TooLarge(String),
-    /// Another broker leads by now, and writes what is owed.
+    /// Another broker now leads the source partition, and will write the outstanding dead letters.
     Deposed,
-    /// The records cannot be read, or the letters not be stored.
+    /// Reading the records or storing the dead letters failed for the given reason.
     Failed(String),
 }
 
-/// Where the records lie.
+/// The share partition whose records are being dead-lettered.
 pub(super) struct Source<'a> {
     pub(super) key: &'a ShareKey,
     pub(super) partition: &'a Partition,
@@ -118,23 +120,24 @@ impl fmt::Display for Unwritten {
     }
 }
 
-/// What became of dead letters that were to be written.
+/// The outcome of an attempt to write one batch of dead letters.
 #[derive(Debug)]
 pub(super) struct Written {
-    /// These were written together.
+    /// The requests that this batch covered.
     pub(super) letters: Vec<Bury>,
-    /// How many letters that makes.
+    /// The number of dead letters in the batch.
     pub(super) count: u64,
-    /// How many records got none: they are letters that were where theirs would go before.
+    /// The number of records that got no dead letter, because they are dead letters that have already been
+    /// through the target topic.
     pub(super) stayed: u64,
-    /// Whether they are stored.
+    /// `Ok` if the batch was stored, or if there was nothing to store.
     pub(super) result: Result<(), Unwritten>,
-    /// These did not fit beside them.
+    /// The requests that did not fit into this batch and still have to be written.
     pub(super) left: Vec<Bury>,
 }
 
-/// Writes the dead letters of these records, as many as fit into a batch; `then` hears what became of them, or why none can be
-/// written now. Blocks while it reads.
+/// Writes the dead letters for as many of `requests` as fit into one batch. `on_result` receives the outcome,
+/// or the reason why nothing can be written now. Blocks while it reads the records.
 pub(super) fn write(
     shares: &Shares,
     source: &Source<'_>,
@@ -148,7 +151,7 @@ pub(super) fn write(
             Ok(prepared) => prepared,
         };
     let Some(batch) = batch else {
-        // Everything that was to be written is gone from the log, or needs no letter.
+        // All requested records have been deleted from the log or need no dead letter.
         return then(Ok(Written { letters, count, stayed, result: Ok(()), left }));
     };
     let topic = config.dead_letter_topic.clone().unwrap_or_default();
@@ -170,13 +173,14 @@ pub(super) fn write(
     });
 }
 
-/// A batch of letters and its way.
+/// An encoded batch of dead letters, with its target partition and the requests that it covers.
 struct Prepared {
     to: TopicPartition,
     leader: BrokerId,
-    /// `None` if the log has none of the records any more.
+    /// The encoded batch, or `None` if no record needs a dead letter or is still in the log.
     batch: Option<Vec<u8>>,
-    /// Whether the topic would refuse them, because it needs keys.
+    /// Whether the dead-letter topic would reject the batch, because it is compacted and the dead letters have
+    /// no keys.
     lacks_keys: bool,
     letters: Vec<Bury>,
     count: u64,
@@ -224,7 +228,7 @@ fn prepare(
         let stopped_at = if left.is_empty() {
             let take = |record: &Record, codec: Codec| batch.add(letter, (record, codec));
             match read(source, letter.first, letter.last, take) {
-                // The letters so far leave now, so that their block is not needed again.
+                // Send the dead letters collected so far now, so that their block need not be read again.
                 Err(Unwritten::Later(Goal::Offset(next))) if next > letter.first || !taken.is_empty() => {
                     Some(next)
                 }
@@ -248,11 +252,11 @@ fn prepare(
     Ok(Prepared { to, leader, batch, lacks_keys, letters: taken, count, stayed, left })
 }
 
-/// Letters that become one batch.
+/// Collects dead letters into one record batch.
 struct LetterBatch<'a> {
-    /// Topic and partition of the records, and the group that gives them up.
+    /// The source topic and partition of the records, and the id of the group that gave them up.
     of: (&'a str, PartitionIndex, &'a str),
-    /// The letters' topic.
+    /// The name of the dead-letter topic.
     to: &'a str,
     builder: Builder,
     bytes: usize,
@@ -260,15 +264,15 @@ struct LetterBatch<'a> {
     stayed: u64,
     bytes_max: usize,
     copies_record: bool,
-    /// Whether the letters' topic is compacted.
+    /// Whether the dead-letter topic is compacted, and therefore requires keys.
     needs_keys: bool,
-    /// Whether it is, and these letters have no keys.
+    /// Whether the topic requires keys and the dead letters in this batch have none.
     lacks_keys: bool,
     now: Timestamp,
 }
 
 impl LetterBatch<'_> {
-    /// Adds the letter of a record. `false` if it does not fit beside those that are there.
+    /// Adds the dead letter for a record. Returns `false` if it must go into a later batch.
     fn add(&mut self, letter: &Bury, (record, codec): (&Record, Codec)) -> bool {
         let (topic, partition, group_id) = self.of;
         let given_up = GivenUp { topic, partition, record, group_id };
@@ -287,33 +291,36 @@ impl LetterBatch<'_> {
         if self.bytes > 0 && self.bytes + bytes > self.bytes_max {
             return false;
         }
-        // A batch is refused as a whole, so letters that the topic takes do not go with those that it refuses.
+        // A batch is accepted or rejected as a unit, so do not mix dead letters that the topic accepts with
+        // ones that it rejects.
         let lacks_key = self.needs_keys && key.is_none();
         if self.count > 0 && lacks_key != self.lacks_keys {
             return false;
         }
         self.lacks_keys = lacks_key;
         if bytes > self.bytes_max {
-            // It was small enough where it comes from, perhaps because it was compressed.
+            // The record fitted into its source topic, perhaps only because it was compressed, so use the same
+            // codec.
             self.builder = Builder::new(codec);
         }
         self.bytes += bytes;
         self.count += 1;
-        // Retention is to count from now, however old the record is.
+        // Use the current time, so that retention counts from now regardless of the record's age.
         self.builder.push(self.now, key, value, &headers);
         true
     }
 }
 
-/// Where the letters of a partition go: to the same one always, so that they keep their order.
+/// Returns the dead-letter partition for a source partition, with its leader, or `None` if it has no leader.
+/// The mapping is fixed, so that dead letters stay in order.
 fn place(topic: &Topic, of: PartitionIndex) -> Option<(TopicPartition, BrokerId)> {
     let partition = PartitionIndex(of.0 % topic.partition_count().max(1));
     let leader = topic.partitions.get(&partition)?.leader?;
     Some((TopicPartition { topic_id: topic.id, partition }, leader))
 }
 
-/// Reads the records from `first` to `last` that the log has, until `take` wants no more: then this is the one that it did not
-/// take.
+/// Passes the log's records from `first` to `last` inclusive to `add_record`. If that returns `false`, stops
+/// and returns the offset of the declined record.
 fn read(
     source: &Source<'_>,
     first: Offset,
@@ -321,7 +328,7 @@ fn read(
     mut take: impl FnMut(&Record, Codec) -> bool,
 ) -> Result<Option<Offset>, Unwritten> {
     let failed = |why: &dyn fmt::Display| Unwritten::Failed(format!("the records cannot be read: {why}"));
-    // One batch comes whole whatever its size.
+    // A fetch always returns at least one complete batch, even if it is larger than `step_bytes`.
     let step_bytes = source.partition.with_log(|log| log.config().step_bytes).map_err(|why| failed(&why))?;
     let mut next = first;
     while next <= last {
@@ -334,7 +341,7 @@ fn read(
         };
         let fetched = match source.partition.fetch(from, step_bytes, true) {
             Ok(fetched) => fetched,
-            // What retention has deleted needs no letter.
+            // Records that retention has deleted need no dead letter.
             Err(ErrorCode::OffsetOutOfRange) => {
                 let (_, log_start) = source.partition.watermarks().map_err(|code| failed(&code.name()))?;
                 if log_start <= next {
@@ -343,13 +350,13 @@ fn read(
                 next = log_start;
                 continue;
             }
-            // Nor does what the disk has damaged: there is nothing left to put into one.
+            // Records that are damaged on disk get no dead letter, because there is nothing left to copy.
             Err(code @ ErrorCode::CorruptMessage) => {
                 let readable = source.partition.readable_from(next);
                 next = readable.ok_or_else(|| failed(&code.name()))?;
                 continue;
             }
-            // Its replica may be gone from here, too.
+            // The partition may also have been removed from this broker.
             Err(code) if is_deposed(code) || code == ErrorCode::UnknownTopicOrPartition => {
                 return Err(Unwritten::Deposed);
             }
@@ -396,7 +403,7 @@ fn read(
         }
         if next == before {
             return match next < fetched.bounds.end {
-                // The rest of them was compacted.
+                // Compaction has removed the remaining records.
                 true => Ok(None),
                 false => Err(Unwritten::Uncommitted),
             };
@@ -405,7 +412,8 @@ fn read(
     Ok(None)
 }
 
-/// Stores letters that another leader has written, or this one.
+/// Appends a batch of dead letters to the local partition `target`, with `acks=all`. The batch comes from this
+/// broker or another one.
 pub(super) fn store(
     view: &View,
     at: TopicPartition,
@@ -423,7 +431,7 @@ pub(super) fn store(
     };
     let mut then = Some(then);
     let answer = partition.produce(batch, Acks::All, || {
-        let then = then.take().expect("asked for once");
+        let then = then.take().expect("the waiter is created at most once");
         Waiter::Produced(Box::new(move |result| then(result.map(drop).map_err(|error| error.code))))
     });
     if let (Some(answer), Some(then)) = (answer, then) {
@@ -431,10 +439,10 @@ pub(super) fn store(
     }
 }
 
-/// Has the topic created, if the broker may do that. Whoever needs it tries again.
+/// Requests the creation of the dead-letter topic, without waiting. The caller retries its write later.
 fn create(shares: &Shares, name: &str, source: &Partition) {
     let largest = source.config().message_bytes_max.saturating_add(LETTER_OVERHEAD_BYTES);
-    // A letter is to outlive what the record would have outlived.
+    // Match the source's replication factor, so that a dead letter survives the same failures as its record.
     let image = shares.view.image();
     let replicas = image.partition(source.id()).map_or(1, |state| state.replicas.len());
     let active = image.brokers().filter(|(_, broker)| broker.is_active()).count();
@@ -443,7 +451,7 @@ fn create(shares: &Shares, name: &str, source: &Partition) {
         i16::try_from(replicas.min(active)).unwrap_or(1),
         &[
             ("errors.deadletterqueue.group.enable", "true"),
-            // They are to wait for somebody who reads them.
+            // Retain dead letters indefinitely, so that they are still there when an operator reads them.
             ("retention.ms", "-1"),
             ("max.message.bytes", &largest.to_string()),
         ],

@@ -1,8 +1,8 @@
-//! Share groups beside the partitions that this broker leads (KIP-932).
+//! Share group support for the partitions that this broker leads (KIP-932).
 //!
-//! [`Shares`] has the share sessions of members and the [cells](ShareCell) of the partitions that they read.
-//! [`ShareStates`] is the way to the coordinator that keeps each group's state. Requests are in `api/share`; who is a
-//! member of a group is the business of the group's coordinator.
+//! [`ShareService`] holds the members' share sessions and the [cells](ShareCell) of the partitions that they
+//! read. [`ShareStateClient`] reaches the share coordinator that persists each group's state. The request
+//! handlers are in `api/share`, and the group coordinator manages membership.
 
 mod batches;
 mod cell;
@@ -31,7 +31,7 @@ use highwater_protocol::topics::TopicRef;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// What this broker does for share groups.
+/// Holds the share sessions and share partitions of this broker.
 pub struct Shares {
     me: Weak<Self>,
     shell: Arc<Shell>,
@@ -49,7 +49,7 @@ struct Inner {
 }
 
 impl Inner {
-    /// Whether this is the cell that serves its group now.
+    /// Whether `cell` is the cell that is currently registered for its group and partition.
     fn knows(&self, cell: &ShareCell) -> bool {
         self.cells.get(cell.key()).is_some_and(|known| std::ptr::eq(&raw const **known, cell))
     }
@@ -62,7 +62,7 @@ impl std::fmt::Debug for Shares {
 }
 
 impl Shares {
-    /// Nobody reads yet.
+    /// Creates the service without sessions or cells.
     pub fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
@@ -81,18 +81,19 @@ impl Shares {
         })
     }
 
-    /// The way to the groups' states.
+    /// Returns the client for the share coordinators.
     pub const fn states(&self) -> &Arc<ShareStates> {
         &self.states
     }
 
-    /// How many share sessions there are, and how many partitions are shared here, each counted for each of its groups.
+    /// Returns the number of share sessions and the number of share partitions. A partition counts once for
+    /// each group that reads it.
     pub fn counts(&self) -> (usize, usize) {
         let inner = self.inner.lock();
         (inner.sessions.len(), inner.cells.len())
     }
 
-    /// What each group does with the partitions that this broker leads.
+    /// Returns the stats of each share group, summed over the partitions that this broker leads.
     pub fn figures(&self) -> SortedMap<String, highwater_core::share::ShareFigures> {
         let cells: Vec<_> = self.inner.lock().cells.values().cloned().collect();
         let mut figures = SortedMap::<String, highwater_core::share::ShareFigures>::new();
@@ -105,7 +106,7 @@ impl Shares {
         figures
     }
 
-    /// Takes the next step of a session with a ShareFetch; see [`ShareSessions::fetch`].
+    /// Advances a share session with a ShareFetch request; see [`ShareSessions::fetch`].
     pub(crate) fn fetch(
         &self,
         (key, connection): (ShareSessionKey, u64),
@@ -117,24 +118,24 @@ impl Shares {
         self.inner.lock().sessions.fetch((key, connection), epoch, named, forgotten, sessions_max)
     }
 
-    /// Takes the next step of a session with a ShareAcknowledge.
+    /// Advances a share session with a ShareAcknowledge request.
     pub(crate) fn acknowledge(&self, key: &ShareSessionKey, epoch: i32) -> Result<ShareTurn, ErrorCode> {
         self.inner.lock().sessions.acknowledge(key, epoch)
     }
 
-    /// A member has said goodbye.
+    /// Ends the share session that a member has closed, and releases its acquired records.
     pub(crate) fn end_session(&self, key: &ShareSessionKey) {
         let ended = self.inner.lock().sessions.end(key);
         self.release(ended);
     }
 
-    /// The connection of a session is gone.
+    /// Ends the share session whose connection has closed, and releases its acquired records.
     pub(crate) fn disconnected(&self, key: &ShareSessionKey, connection: u64) {
         let ended = self.inner.lock().sessions.disconnected(key, connection);
         self.release(ended);
     }
 
-    /// What a member had goes back.
+    /// Releases the records that the member of an ended session had acquired.
     fn release(&self, ended: Option<EndedShareSession>) {
         let Some(EndedShareSession { group_id, holder, touched }) = ended else { return };
         for partition in touched {
@@ -149,7 +150,8 @@ impl Shares {
         }
     }
 
-    /// A partition as a group sees it, if this broker leads it. Whoever asks first has the group's state claimed.
+    /// Returns the share cell for a group and a partition that this broker leads. The first call in a leader
+    /// epoch creates the cell, which claims the group's state from the share coordinator.
     pub(crate) fn cell(
         &self,
         group_id: &str,
@@ -185,8 +187,9 @@ impl Shares {
         Ok(cell)
     }
 
-    /// How long the group's members have their records. Each answer tells it, so its cells remember it: putting the settings
-    /// of a group together costs more than an acknowledgement.
+    /// Returns how long the group's members hold acquired records. Every response includes it, so it is read
+    /// from one of the group's cells if possible: assembling the group's configuration costs more than an
+    /// acknowledgement.
     pub(crate) fn lock_duration(&self, group_id: &str) -> Duration {
         let first = ShareKey { group_id: group_id.to_owned(), partition: TopicPartition::default() };
         let known = {
@@ -200,12 +203,12 @@ impl Shares {
         }
     }
 
-    /// A partition as a group sees it, if the group has read it here.
+    /// Returns the share cell for a group and partition if it exists, without creating one.
     pub(crate) fn known_cell(&self, group_id: &str, partition: TopicPartition) -> Option<Arc<ShareCell>> {
         self.inner.lock().cells.get(&ShareKey { group_id: group_id.to_owned(), partition }).cloned()
     }
 
-    /// A cell has ended.
+    /// Unregisters a cell that has ended, unless a newer cell has replaced it.
     fn forget(&self, cell: &ShareCell) {
         let mut inner = self.inner.lock();
         if inner.knows(cell) {
@@ -213,7 +216,7 @@ impl Shares {
         }
     }
 
-    /// A cell in which nobody reads has nothing left to do.
+    /// Unregisters a cell if no session reads its partition and it has no pending work.
     fn forget_idle(&self, cell: &ShareCell) {
         let forgotten = {
             let mut inner = self.inner.lock();
@@ -227,7 +230,7 @@ impl Shares {
         }
     }
 
-    /// Groups have other settings.
+    /// Applies the changed configuration of these groups to their cells.
     pub(crate) fn configure(&self, groups: &SortedSet<String>) {
         for group_id in groups {
             let cells: Vec<_> = {
@@ -242,7 +245,8 @@ impl Shares {
         }
     }
 
-    /// An operator has moved or deleted what a group has read: who reads on begins with what is kept now.
+    /// Ends a cell after an operator has altered or deleted the group's offsets. The next fetch creates a new
+    /// cell from the persisted state.
     pub(crate) fn begin_anew(&self, key: &ShareKey) {
         let cell = self.inner.lock().cells.get(key).cloned();
         if let Some(cell) = cell {

@@ -1,12 +1,12 @@
-//! The way to the coordinator that keeps the states of share groups: on this broker or on another one.
+//! The client for the share coordinators, which persist the state of share groups. It also sends and serves the
+//! other share group requests between brokers.
 //!
-//! ```text
-//!  ShareCell ─ask─▶ the leader of the group's partition of __share_group_state, if it is this broker
-//!                └▶ ShareState frame ─▶ that leader ─▶ ShareStateReply frame
-//! ```
+//! A state request goes to the leader of the group's partition of `__share_group_state`: directly if that is
+//! this broker, and otherwise as a `ShareState` frame, to which the leader replies with a `ShareStateReply`
+//! frame.
 //!
-//! A question is answered exactly once. Where nothing is heard, the answer is an error after a while: whoever asked asks
-//! again, and the coordinator tells a write that it has taken already.
+//! Every request completes exactly once. If no reply arrives, it fails after a timeout. The requester then
+//! retries, and the coordinator recognises a write that it has already applied.
 
 use super::{Shares, letters};
 use crate::partition::Shell;
@@ -27,13 +27,15 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The version of both messages that is written and read.
+/// The frame version of share requests and replies between brokers. It is the only version that this node
+/// writes and reads.
 const VERSION: u8 = 0;
-/// How long an answer may take.
+/// How long a request to another broker waits for its reply.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a client's request waits for a coordinator that is about to begin, and how often it is asked.
+/// How long a client's request is retried while the share coordinator is not available yet.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The delay between retries while the share coordinator is not available yet.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 type Then = Box<dyn FnOnce(Result<ShareAnswer, ErrorCode>) + Send>;
@@ -45,7 +47,7 @@ struct Waiting {
     then: Then,
 }
 
-/// A question to a coordinator that was not there.
+/// A request that found no available coordinator and is scheduled for a retry.
 struct Again {
     at: Instant,
     until: Instant,
@@ -59,7 +61,8 @@ struct State {
     alarm: Alarm,
 }
 
-/// Asks the coordinators of share states.
+/// Sends requests to the share coordinators and to other partition leaders, and serves such requests from other
+/// brokers.
 pub struct ShareStates {
     me: Weak<Self>,
     shell: Arc<Shell>,
@@ -91,7 +94,8 @@ impl ShareStates {
         states
     }
 
-    /// Asks the coordinator of a group's state; `then` gets the answer, now or later.
+    /// Sends a request to the share coordinator of its group. `on_reply` receives the reply, either immediately
+    /// or later.
     pub(crate) fn ask(
         &self,
         request: ShareStateRequest,
@@ -111,8 +115,8 @@ impl ShareStates {
         });
     }
 
-    /// As [`ShareStates::ask`], on behalf of a client that would be told of a coordinator that is only about to begin: it is
-    /// asked again for a while.
+    /// Like [`ShareStateClient::request_state`], but retries for a while if the coordinator is not available
+    /// yet. Used for client requests, which would otherwise see that error.
     pub(crate) fn ask_patiently<Q, T>(&self, question: Q, then: impl FnOnce(Q::Answer) + Send + 'static)
     where
         Q: Question<Coordinator = ShareStateCoordinator, Answer = Result<T, ErrorCode>>,
@@ -140,7 +144,7 @@ impl ShareStates {
         });
     }
 
-    /// Asks a broker, which may be this one.
+    /// Sends a request to a broker, which may be this one. `on_reply` receives the reply or an error.
     pub(crate) fn ask_broker(
         &self,
         to: BrokerId,
@@ -183,7 +187,7 @@ impl ShareStates {
         }
     }
 
-    /// Gives up those for which `is_lost` holds.
+    /// Fails with `error` each pending request for which `is_lost` returns `true`.
     fn give_up(&self, error: ErrorCode, is_lost: impl Fn(&Waiting) -> bool) {
         let lost: Vec<_> = {
             let Ok(mut state) = self.cell.lock() else { return };
@@ -196,7 +200,7 @@ impl ShareStates {
         }
     }
 
-    /// Answers a question of this broker or of another one.
+    /// Serves a request from this broker or from another one.
     fn answer_here(&self, question: ShareQuestion, then: impl FnOnce(ShareAnswer) + Send + 'static) {
         match question {
             ShareQuestion::State { partition, request } => {
@@ -222,19 +226,19 @@ impl ShareStates {
         }
     }
 
-    /// Another broker asks.
+    /// Serves a request from another broker and sends the reply.
     fn asked(&self, from: BrokerId, request: PeerRequest) {
         let PeerRequest { correlation, question } = request;
         let peers = self.shell.peers.clone();
         self.answer_here(question, move |answer| {
             let header = PeerReply::new(correlation, answer).encode();
-            // A reply that is lost is asked for again.
+            // If the reply is lost, the requester retries.
             let _ = peers.send(from, Class::Bulk, Frame::new(FrameKind::ShareStateReply, VERSION, header));
         });
     }
 }
 
-/// Whether no coordinator has looked at the question.
+/// Whether the request failed because no coordinator was available to process it.
 const fn is_coordinator_missing(answer: &Result<ShareStateReply, ErrorCode>) -> bool {
     let error = match answer {
         Ok(
@@ -249,14 +253,14 @@ const fn is_coordinator_missing(answer: &Result<ShareStateReply, ErrorCode>) -> 
     error.is_coordinator_missing()
 }
 
-/// How far a partition can be read, if this broker leads it.
+/// Returns a partition's high watermark, if this broker leads it.
 fn end_of(view: &View, at: TopicPartition) -> Option<Offset> {
     let leader = view.image().partition(at)?.leader;
     let partition = view.partition_table().get(at).filter(|_| leader == Some(view.id()))?;
     partition.watermarks().ok().map(|(high_watermark, _)| high_watermark)
 }
 
-/// Asks the coordinator on a partition of this broker.
+/// Sends a request to the share coordinator on a local partition of the share state topic.
 fn ask_here(
     view: &View,
     partition: TopicPartition,
@@ -286,7 +290,7 @@ impl FrameHandler for ShareStates {
                 from = from.id.0,
                 kind = kind.name(),
                 version = frame.version,
-                "a message of another broker cannot be read"
+                "a message of another broker cannot be decoded"
             );
         }
     }
