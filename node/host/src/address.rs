@@ -1,25 +1,26 @@
-//! An address as people write it: `HOST:PORT`, and what they are used to beside that.
+//! Parses the network addresses that users write: `HOST:PORT` and its common variants.
 
 use std::net::Ipv6Addr;
 
-/// Where Kafka's clients look for a broker if nobody says another port.
+/// Kafka's default port for clients.
 pub const CLIENT_PORT: u16 = 9092;
 
-/// Protocols that an address may ask for, and that are not spoken yet.
+/// The schemes that request TLS or SASL. `HostPort::parse` rejects an address with one of these prefixes.
 const PROTECTED: [&str; 4] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "https"];
 
 /// A host and a port, as `HOST:PORT` or `[IPv6]:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostPort {
-    /// Without brackets. Empty is every address of the machine.
+    /// The host name or IP address, without brackets. An empty host means all network interfaces.
     pub host: String,
-    /// 0 lets the operating system choose.
+    /// The TCP port. For a listener, 0 lets the operating system choose a port.
     pub port: u16,
 }
 
 impl HostPort {
-    /// Reads an address. It may stand behind a protocol or a listener's name (`PLAINTEXT://HOST:PORT`). Where it says
-    /// no port, `port` is meant; `None` if there is none that people would expect.
+    /// Parses an address, which may have a protocol or listener name as its prefix (`PLAINTEXT://HOST:PORT`).
+    ///
+    /// `default_port` applies if the text has no port. If `default_port` is `None`, a missing port is an error.
     pub fn parse(text: &str, port: Option<u16>) -> Result<Self, String> {
         let text = text.trim();
         let at = match text.split_once("://") {
@@ -32,7 +33,8 @@ impl HostPort {
         let (host, written) = match at.strip_prefix('[') {
             Some(rest) => {
                 let (host, rest) = rest.split_once(']').ok_or_else(|| wrong(text))?;
-                // A zone (`fe80::1%eth0`) is the resolver's to read.
+                // The resolver interprets the zone id (`fe80::1%eth0`), so only the part before it is
+                // validated.
                 let address = host.split('%').next().unwrap_or_default();
                 address.parse::<Ipv6Addr>().map_err(|_| format!("'{host}' is no IPv6 address"))?;
                 match rest.strip_prefix(':') {
@@ -59,7 +61,8 @@ impl HostPort {
         Ok(Self { host: host.to_owned(), port })
     }
 
-    /// Whether it stands for every address of the machine, so that nobody can connect to it.
+    /// Whether the host is a wildcard (all interfaces). A listener can bind to a wildcard address, but clients
+    /// cannot connect to it.
     pub fn is_every_address(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }
@@ -75,7 +78,8 @@ fn wrong(text: &str) -> String {
     format!("'{text}' is not HOST:PORT")
 }
 
-/// Where an IPv6 address ends and its port begins, only brackets tell.
+/// Returns an error message that shows the bracketed form if `authority` is an IPv6 address without brackets.
+/// Without brackets, the port cannot be distinguished from the address.
 fn brackets(text: &str, at: &str) -> Option<String> {
     let is_address = |text: &str| text.parse::<Ipv6Addr>().is_ok();
     let right = match at.rsplit_once(':') {
@@ -145,6 +149,6 @@ mod tests {
             let error = HostPort::parse(text, Some(7)).expect_err(text);
             assert!(error.contains(why), "{text}: {error}");
         }
-        assert!("a".parse::<HostPort>().is_err(), "there is no port that everybody knows");
+        assert!("a".parse::<HostPort>().is_err(), "FromStr has no default port");
     }
 }

@@ -1,4 +1,5 @@
-//! Points in time as people write them: dates, times ago, and counts since 1970.
+//! Parses and formats the points in time that users write: dates, relative times such as `1h ago`, and Unix
+//! timestamps.
 
 use highwater_core::time::Timestamp;
 use jiff::civil::Time;
@@ -6,13 +7,14 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Span, Timestamp as Instant};
 
-/// Reads `2026-11-22`, `2026-11-22T19:30`, `2026-11-22 19:30:05.250+0200` (UTC without a zone), `1h ago`, `-1h`, `now`,
-/// and `@` with a count since 1970.
+/// Parses a point in time: `2026-11-22`, `2026-11-22T19:30`, `2026-11-22 19:30:05.250+0200`, `1h ago`, `-1h`,
+/// `now`, or `@` followed by a Unix timestamp. A date without a UTC offset is in UTC.
 pub fn parse(text: &str) -> Result<Timestamp, String> {
     parse_at(text, Instant::now())
 }
 
-/// Reads a duration such as `1h`, `2 days` or ISO 8601's `P1DT2H`: the time so long ago.
+/// Parses a duration such as `1h`, `2 days` or ISO 8601's `P1DT2H`, and returns the current time minus that
+/// duration.
 pub fn parse_ago(text: &str) -> Result<Timestamp, String> {
     let ago = ago(text.trim(), Instant::now());
     ago.map(of_instant).ok_or_else(|| format!("{text:?} is no duration; write 1h, 2d or PT30M"))
@@ -42,10 +44,11 @@ fn of_instant(instant: Instant) -> Timestamp {
     Timestamp(instant.as_millisecond())
 }
 
-/// What a count since 1970 counts, its length tells: ten digits are seconds from 2001 on, and milliseconds of 1970. Shorter ones
+/// Parses a Unix timestamp and infers its unit from the number of digits: 10 or 11 digits are seconds (2001 or
+/// later) and may have a fraction, 15 to 17 are microseconds, and 18 or more are nanoseconds. All other lengths
 /// are milliseconds.
 fn since_1970(count: &str) -> Option<Timestamp> {
-    // `date +%s.%N`
+    // Accepts the output of `date +%s.%N`.
     let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
     let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
     let n: i64 = whole.parse().ok().filter(|_| is_number(whole) && is_number(fraction))?;
@@ -62,7 +65,7 @@ fn since_1970(count: &str) -> Option<Timestamp> {
 
 fn calendar(text: &str) -> Option<Instant> {
     let pieces = Pieces::parse(text).ok()?;
-    // The name of a zone takes a database.
+    // A named time zone would require a time zone database.
     if pieces.time_zone_annotation().is_some() {
         return None;
     }
@@ -70,17 +73,19 @@ fn calendar(text: &str) -> Option<Instant> {
     pieces.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(at).ok()
 }
 
-/// Nobody reads records from the future, so that a duration is meant backwards with and without its sign.
+/// Parses a duration and subtracts it from `now`. The sign is ignored, because there are no records to read in
+/// the future.
 fn ago(text: &str, now: Instant) -> Option<Instant> {
     let span: Span = text.parse().ok()?;
     let then = now.to_zoned_datetime(TimeZone::UTC).checked_sub(span.abs()).ok()?;
     Some(then.timestamp())
 }
 
-/// A timestamp in RFC 3339; −1 is `none`.
+/// Formats a timestamp as RFC 3339 in UTC. Returns `none` for −1, and `@` with the milliseconds for other
+/// values that are out of range.
 pub fn format(timestamp: Timestamp) -> String {
     let ms = timestamp.0;
-    // Years of more than four digits are no real times.
+    // Negative timestamps and years with more than four digits are not real times.
     let instant = Instant::from_millisecond(ms).ok().filter(|_| ms >= 0);
     match instant {
         Some(instant) => instant.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
@@ -93,7 +98,7 @@ pub fn format(timestamp: Timestamp) -> String {
 mod tests {
     use super::*;
 
-    /// 2025-11-22T19:33:20.123Z
+    /// The current time in these tests: 2025-11-22T19:33:20.123Z.
     const NOW: i64 = 1_763_840_000_123;
 
     fn read(text: &str) -> Option<i64> {

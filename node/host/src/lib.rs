@@ -1,5 +1,5 @@
-//! What the broker and the commands both need of their machine. The commands take it from here, so that a change of the broker does
-//! not rebuild them.
+//! Operating-system and input-parsing utilities that the broker and the CLI commands share. They are a separate
+//! crate so that a change to the broker does not rebuild the commands.
 //!
 //! **This crate is internal**, and changes without notice.
 
@@ -13,7 +13,8 @@ pub use address::{CLIENT_PORT, HostPort};
 use highwater_core::time::{Timestamp, millis};
 use std::time::SystemTime;
 
-/// The machine's wall clock; before 1970 it reads 0. A node asks its own clock, which a test can advance.
+/// Returns the system's wall-clock time, or 0 if the clock is before 1970. A node uses its own clock instead,
+/// which tests can advance.
 pub fn wall_time() -> Timestamp {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Timestamp(millis(since_1970))

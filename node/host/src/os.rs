@@ -1,4 +1,5 @@
-//! System calls that the standard library does not offer. The only `unsafe` of the workspace.
+//! Safe wrappers for system calls that the standard library does not offer. This is the only module of the
+//! workspace with `unsafe` code.
 
 #![allow(unsafe_code)]
 
@@ -9,25 +10,30 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Most buffers that one `pwritev` may take (`IOV_MAX` on Linux).
+/// The maximum number of buffers in one `pwritev` call (`IOV_MAX` on Linux).
 const IO_SLICES_MAX: usize = 1024;
 
-/// Writes some of `parts` at `position` without moving the file's cursor; answers how many bytes were taken.
+/// Writes `parts` at `position` without moving the file's cursor (`pwritev`). Returns the number of bytes
+/// written, which may be fewer than `parts` contain.
 pub fn write_vectored_at(fd: BorrowedFd<'_>, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
     let position = offset(position)?;
     let count = parts.len().min(IO_SLICES_MAX) as libc::c_int;
-    // SAFETY: `IoSlice` is ABI-compatible with `iovec`; `parts` outlives the call and has at least `count` of them.
+    // SAFETY: `IoSlice` is ABI-compatible with `iovec`; `parts` outlives the call and has at least `count`
+    // elements.
     check_size(|| unsafe { libc::pwritev(fd.as_raw_fd(), parts.as_ptr().cast(), count, position) })
 }
 
-/// Whether an error says that the kernel or the file system does not do such a thing at all, as opposed to having failed.
+/// Whether `error` means that the kernel or the file system does not support the operation, as opposed to a
+/// supported operation that failed.
 pub fn is_refusal(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ENOSYS | libc::EOPNOTSUPP))
         || error.kind() == io::ErrorKind::Unsupported
 }
 
-/// Reads at `position` only what the page cache holds: `Ok(None)` means that the read would wait for the device, or
-/// perhaps that the file ends there; an error of the kind [`io::ErrorKind::Unsupported`] that the file system cannot tell.
+/// Reads at `position` from the page cache only, without blocking (`RWF_NOWAIT`).
+///
+/// Returns `Ok(None)` if the read would wait for the device, and possibly at the end of the file. Fails with
+/// [`io::ErrorKind::Unsupported`] if the file system does not support such reads.
 #[cfg(target_os = "linux")]
 pub fn read_cached_at(fd: BorrowedFd<'_>, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
     let position = offset(position)?;
@@ -35,7 +41,7 @@ pub fn read_cached_at(fd: BorrowedFd<'_>, buf: &mut [u8], position: u64) -> io::
     // SAFETY: the one `iovec` describes `buf`, which is exclusively borrowed for the call.
     let read = check_size(|| unsafe { libc::preadv2(fd.as_raw_fd(), &part, 1, position, libc::RWF_NOWAIT) });
     match read {
-        // Linux 5.9 and 5.10 answer 0 for what is not in memory, too (preadv2(2), BUGS).
+        // Linux 5.9 and 5.10 also return 0 for data that is not cached (preadv2(2), BUGS).
         Ok(0) if !buf.is_empty() => Ok(None),
         Ok(n) => Ok(Some(n)),
         Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(None),
@@ -44,20 +50,20 @@ pub fn read_cached_at(fd: BorrowedFd<'_>, buf: &mut [u8], position: u64) -> io::
     }
 }
 
-/// Reads at `position` only what the page cache holds. Elsewhere than on Linux nobody can tell.
+/// Fails with `Unsupported`, because only Linux can restrict a read to the page cache.
 #[cfg(not(target_os = "linux"))]
 pub fn read_cached_at(_fd: BorrowedFd<'_>, _buf: &mut [u8], _position: u64) -> io::Result<Option<usize>> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Tells the kernel to read no more of a file by this descriptor than it is asked for.
+/// Disables the kernel's readahead for this file descriptor (`POSIX_FADV_RANDOM`).
 #[cfg(target_os = "linux")]
 pub fn read_no_further(fd: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: takes integers only.
     advise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) })
 }
 
-/// Takes a range of a file out of the page cache, as far as it is on the device.
+/// Evicts a range of a file from the page cache (`POSIX_FADV_DONTNEED`). Dirty pages stay cached.
 #[cfg(target_os = "linux")]
 pub fn forget_cached(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (from, len) = (offset(from)?, offset(len)?);
@@ -65,7 +71,8 @@ pub fn forget_cached(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> 
     advise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), from, len, libc::POSIX_FADV_DONTNEED) })
 }
 
-/// `posix_fadvise` answers the error itself, not by `errno`.
+/// Runs a `posix_fadvise` call and converts its result. That function returns the error number instead of
+/// setting `errno`.
 #[cfg(target_os = "linux")]
 fn advise(call: impl FnOnce() -> libc::c_int) -> io::Result<()> {
     match call() {
@@ -74,13 +81,13 @@ fn advise(call: impl FnOnce() -> libc::c_int) -> io::Result<()> {
     }
 }
 
-/// Such advice exists on Linux only.
+/// Fails with `Unsupported`, because disabling readahead is implemented only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn read_no_further(_fd: BorrowedFd<'_>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Such advice exists on Linux only.
+/// Fails with `Unsupported`, because eviction from the page cache is implemented only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn forget_cached(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
@@ -94,19 +101,21 @@ pub fn preallocate(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     check(|| unsafe { libc::fallocate(fd.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, from, len) })
 }
 
-/// Reserving without changing the length exists on Linux only.
+/// Fails with `Unsupported`, because reserving blocks without changing the file's length is implemented only on
+/// Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn preallocate(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// The size of a page of memory.
+/// Returns the size of a memory page in bytes.
 pub fn page_bytes() -> u64 {
     // SAFETY: takes an integer only.
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
-/// Starts writing a range of dirty pages to the device, without waiting until it is written. No durability follows.
+/// Starts writing a range of dirty pages to the device, and returns without waiting. This does not make the
+/// data durable.
 #[cfg(target_os = "linux")]
 pub fn start_writeback(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (from, len) = (offset(from)?, offset(len)?);
@@ -114,13 +123,13 @@ pub fn start_writeback(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()
     check(|| unsafe { libc::sync_file_range(fd.as_raw_fd(), from, len, libc::SYNC_FILE_RANGE_WRITE) })
 }
 
-/// Early writeback is a hint: elsewhere than on Linux it is nothing.
+/// Does nothing. Early writeback is only a hint, and is implemented only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn start_writeback(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets two files have each other's name, atomically.
+/// Atomically swaps the names of two files (`RENAME_EXCHANGE`).
 #[cfg(target_os = "linux")]
 pub fn exchange_names(one: &Path, other: &Path) -> io::Result<()> {
     let (one, other) =
@@ -130,23 +139,25 @@ pub fn exchange_names(one: &Path, other: &Path) -> io::Result<()> {
     check(|| unsafe { libc::renameat2(here, one.as_ptr(), here, other.as_ptr(), libc::RENAME_EXCHANGE) })
 }
 
-/// Elsewhere than on Linux one file is renamed over the other.
+/// Fails with `Unsupported`, because the atomic swap is implemented only on Linux. The caller then renames one
+/// file over the other.
 #[cfg(not(target_os = "linux"))]
 pub fn exchange_names(_one: &Path, _other: &Path) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Takes an exclusive advisory lock on an open file, or fails at once with `WouldBlock`. It ends with the descriptor.
+/// Acquires an exclusive advisory lock on an open file, or fails immediately with `WouldBlock`. Closing the
+/// descriptor releases the lock.
 pub fn lock_exclusive(fd: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: takes integers only.
     check(|| unsafe { libc::flock(fd.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) })
 }
 
-/// Total and available bytes of the file system that holds `path`.
+/// Returns the total and the available bytes of the file system that contains `path`.
 pub fn space(path: &Path) -> io::Result<(u64, u64)> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: `path` is NUL-terminated and `stat` has room for the answer.
+    // SAFETY: `path` is NUL-terminated and `stat` is valid for writes.
     check(|| unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) })?;
     // SAFETY: the call succeeded, so it filled `stat`.
     let stat = unsafe { stat.assume_init() };
@@ -157,41 +168,43 @@ pub fn space(path: &Path) -> io::Result<(u64, u64)> {
     ))
 }
 
-/// The major and the minor number of a device.
+/// Splits a device id into its major and minor numbers.
 #[cfg(target_os = "linux")]
 pub const fn device_numbers(device: u64) -> (u32, u32) {
     (libc::major(device), libc::minor(device))
 }
 
-/// Only Linux is asked about devices by their numbers.
+/// Returns `(0, 0)`, because device numbers are looked up only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub const fn device_numbers(_device: u64) -> (u32, u32) {
     (0, 0)
 }
 
-/// An id of the mount that holds `path`, which no other mount of this boot gets. Linux has one since 6.8 (statx(2)).
+/// Returns an id of the mount that contains `path`. The kernel does not reuse the id until it reboots. Returns
+/// `None` before Linux 6.8 (statx(2)), or if the call fails.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 pub fn unique_mount_id(path: &Path) -> Option<u64> {
     let path = CString::new(path.as_os_str().as_bytes()).ok()?;
     let wanted = libc::STATX_MNT_ID_UNIQUE;
-    // SAFETY: it consists of integers.
+    // SAFETY: `statx` consists of integers, so all zeros is a valid value.
     let mut status: libc::statx = unsafe { std::mem::zeroed() };
-    // SAFETY: `path` is NUL-terminated and `status` has room for the answer.
+    // SAFETY: `path` is NUL-terminated and `status` is valid for writes.
     check(|| unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, wanted, &raw mut status) }).ok()?;
-    // An older kernel puts an id there that it reuses.
+    // An older kernel returns a reusable mount id in the same field.
     (status.stx_mask & wanted != 0).then_some(status.stx_mnt_id)
 }
 
-/// Elsewhere no such id is known.
+/// Returns `None`, because unique mount ids are available only on Linux with glibc.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn unique_mount_id(_path: &Path) -> Option<u64> {
     None
 }
 
-/// The most files that macOS lets a process open where its limit says "any number": `OPEN_MAX`, see its setrlimit(2).
+/// The maximum number of open files on macOS when the hard limit is unlimited: `OPEN_MAX`, see its
+/// setrlimit(2).
 const OPEN_FILES_OF_ANY_NUMBER: libc::rlim_t = 10_240;
 
-/// Raises the limit of open files to the most that this process may have, and answers what it is then.
+/// Raises this process's soft limit on open files as far as the system allows, and returns the resulting limit.
 pub fn raise_open_files_limit() -> io::Result<u64> {
     let limit = open_files_limit()?;
     raise(&limit, |wanted| {
@@ -203,7 +216,9 @@ pub fn raise_open_files_limit() -> io::Result<u64> {
     Ok(open_files_limit()?.rlim_cur as u64)
 }
 
-/// A system may refuse its own upper limit: macOS where that is "any number", Linux where it is above a later `fs.nr_open`.
+/// Calls `set` to raise the soft limit to the hard limit, and falls back to `MACOS_OPEN_MAX` if `set` returns
+/// false. macOS rejects an unlimited hard limit, and Linux rejects a hard limit above `fs.nr_open` if that was
+/// lowered later.
 fn raise(limit: &libc::rlimit, mut set: impl FnMut(libc::rlim_t) -> bool) {
     for wanted in [limit.rlim_max, OPEN_FILES_OF_ANY_NUMBER.min(limit.rlim_max)] {
         if limit.rlim_cur >= wanted || set(wanted) {
@@ -214,66 +229,71 @@ fn raise(limit: &libc::rlimit, mut set: impl FnMut(libc::rlim_t) -> bool) {
 
 fn open_files_limit() -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: `limit` has room for the answer.
+    // SAFETY: `limit` is valid for writes.
     check(|| unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) })?;
     Ok(limit)
 }
 
-/// Whether this process was started with a signal ignored, as `nohup` does with SIGHUP, and no handler took its place.
+/// Whether this process ignores `signal`: it was started with the signal ignored, as `nohup` does with SIGHUP,
+/// and has not installed a handler since.
 pub fn is_signal_ignored(signal: libc::c_int) -> bool {
     let mut action = std::mem::MaybeUninit::<libc::sigaction>::uninit();
-    // SAFETY: nothing is changed, and `action` has room for the answer.
+    // SAFETY: the null pointer leaves the disposition unchanged, and `action` is valid for writes.
     let asked = check(|| unsafe { libc::sigaction(signal, std::ptr::null(), action.as_mut_ptr()) });
     // SAFETY: the call succeeded, so it filled `action`.
     asked.is_ok() && unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN
 }
 
-/// Whether this process leads its group, as whatever a shell's prompt, `setsid` or a service manager starts.
+/// Whether this process is the leader of its process group, as it is when an interactive shell, `setsid` or a
+/// service manager starts it.
 pub fn leads_process_group() -> bool {
-    // SAFETY: takes nothing and cannot fail.
+    // SAFETY: takes no arguments and cannot fail.
     let group = unsafe { libc::getpgrp() };
     u32::try_from(group).is_ok_and(|group| group == std::process::id())
 }
 
-/// Buries dead children; true if there was one. Whoever waits for children of its own must not call this.
+/// Reaps one exited child process without blocking, and returns whether there was one. A process that waits for
+/// its own children elsewhere must not call this function.
 pub fn bury_child() -> bool {
-    // SAFETY: nothing is asked of the child's end.
+    // SAFETY: `waitpid` accepts a null pointer for the exit status.
     check_size(|| unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) as isize })
         .is_ok_and(|pid| pid > 0)
 }
 
-/// Whether a pipe or socket that this process writes to has lost its reader.
+/// Whether the reader has closed a pipe or socket that this process writes to.
 pub fn has_lost_reader(fd: BorrowedFd<'_>) -> bool {
-    // macOS reports nothing unless an event is asked for. It says POLLHUP, as Linux does of a socket; of a pipe Linux says POLLERR.
+    // macOS reports nothing unless an event is requested. It then reports POLLHUP, as Linux does for a socket;
+    // for a pipe, Linux reports POLLERR.
     let mut asked = libc::pollfd { fd: fd.as_raw_fd(), events: libc::POLLOUT, revents: 0 };
-    // SAFETY: `asked` is one live `pollfd`.
+    // SAFETY: `poll_fd` is one live `pollfd`.
     check_size(|| unsafe { libc::poll(&mut asked, 1, 0) as isize }).is_ok()
         && asked.revents & (libc::POLLERR | libc::POLLHUP) != 0
 }
 
-/// Whether a pipe holds bytes that its reader has not taken. False where the system does not tell that to the writer.
+/// Whether a pipe contains bytes that its reader has not read yet. Returns false on systems that do not report
+/// this to the writer.
 pub fn has_unread_bytes(pipe: BorrowedFd<'_>) -> bool {
     let mut bytes: libc::c_int = 0;
     // SAFETY: FIONREAD writes one `c_int`.
     check(|| unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &mut bytes) }).is_ok() && bytes > 0
 }
 
-/// The user as whom this process acts.
+/// Returns the effective user id of this process.
 pub fn user_id() -> u32 {
-    // SAFETY: takes nothing and cannot fail.
+    // SAFETY: takes no arguments and cannot fail.
     unsafe { libc::geteuid() }
 }
 
-/// What another process is told.
+/// A Unix signal to send to another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessSignal {
-    /// SIGTERM: end in good order.
+    /// SIGTERM: requests a graceful shutdown.
     Terminate,
-    /// SIGKILL: end at once.
+    /// SIGKILL: ends the process immediately.
     Kill,
-    /// SIGSTOP: do nothing until told to continue.
+    /// SIGSTOP: suspends the process until it receives SIGCONT.
     Stop,
-    /// SIGCONT: go on.
+    /// SIGCONT: resumes a suspended process.
     Continue,
 }
 
@@ -288,27 +308,29 @@ impl ProcessSignal {
     }
 }
 
-/// Tells another process something. Never a group of processes, nor all.
+/// Sends a signal to a single process. Rejects a `pid` that would address a process group or all processes.
 pub fn signal(pid: u32, signal: ProcessSignal) -> io::Result<()> {
     let pid = one_process(pid)?;
     // SAFETY: takes integers only.
     check(|| unsafe { libc::kill(pid, signal.number()) })
 }
 
-/// Tells something to the group of processes that `leader` leads.
+/// Sends a signal to the process group whose leader has the pid `leader`.
 pub fn signal_group(leader: u32, signal: ProcessSignal) -> io::Result<()> {
     let group = one_process(leader)?;
     // SAFETY: takes integers only.
     check(|| unsafe { libc::killpg(group, signal.number()) })
 }
 
-/// Zero, one and negative numbers mean others than one process.
+/// Converts `pid` to a `pid_t` above 1. To `kill` and `killpg`, the values 0, 1 and negative numbers can mean
+/// the caller's own group, another group or all processes.
 fn one_process(pid: u32) -> io::Result<libc::pid_t> {
     let pid = libc::pid_t::try_from(pid).ok().filter(|pid| *pid > 1);
     pid.ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
 
-/// A file in memory, which has no name and needs no directory with room. It ends with its last descriptor.
+/// Creates an anonymous in-memory file (`memfd_create`), which needs no directory or disk space. The file is
+/// freed when its last descriptor closes.
 #[cfg(target_os = "linux")]
 pub fn memory_file() -> io::Result<std::fs::File> {
     use std::os::fd::{FromRawFd, OwnedFd};
@@ -317,20 +339,20 @@ pub fn memory_file() -> io::Result<std::fs::File> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the call succeeded, so the descriptor is open, and nobody else has it.
+    // SAFETY: the call succeeded, so the descriptor is open and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) }.into())
 }
 
-/// Files without a place exist on Linux only.
+/// Fails with `Unsupported`, because anonymous in-memory files are implemented only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn memory_file() -> io::Result<std::fs::File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Processor time of this process so far, user and system.
+/// Returns the CPU time that this process has used so far, in user and system mode together.
 pub fn cpu_time() -> io::Result<Duration> {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::uninit();
-    // SAFETY: `usage` has room for the answer.
+    // SAFETY: `usage` is valid for writes.
     check(|| unsafe { libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr()) })?;
     // SAFETY: the call succeeded, so it filled `usage`.
     let usage = unsafe { usage.assume_init() };
@@ -341,12 +363,13 @@ pub fn cpu_time() -> io::Result<Duration> {
     Ok(part(usage.ru_utime) + part(usage.ru_stime))
 }
 
-/// Asks for time slices of this length for the calling thread. Since Linux 6.12 a thread with shorter slices runs sooner after it
-/// wakes, and gets no more time in all (Documentation/scheduler/sched-eevdf.rst). Older kernels take the call and ignore it.
+/// Requests scheduler time slices of the given length for the calling thread. Since Linux 6.12, a thread with
+/// shorter slices runs sooner after it wakes, without receiving more CPU time overall
+/// (Documentation/scheduler/sched-eevdf.rst). Older kernels accept the call and ignore it.
 #[cfg(target_os = "linux")]
 pub fn ask_for_time_slice(slice: Duration) -> io::Result<()> {
     let mut attributes = scheduling()?;
-    // Whoever chose another policy for the process has a reason.
+    // Respect a different scheduling policy that the operator chose for the process.
     if attributes.sched_policy != libc::SCHED_OTHER as u32 {
         return Ok(());
     }
@@ -356,8 +379,9 @@ pub fn ask_for_time_slice(slice: Duration) -> io::Result<()> {
         .map(drop)
 }
 
-/// Whether a filter of system calls ends the process at [`ask_for_time_slice`], as systemd's `SystemCallFilter=~@resources`
-/// does. No call tells what a filter would do, so where there is one, a child process tries it.
+/// Whether a seccomp filter would kill the process if it called [`request_time_slice`], as systemd's
+/// `SystemCallFilter=~@resources` does. A filter cannot be queried, so if one is installed, a forked child
+/// tries the call.
 #[cfg(target_os = "linux")]
 pub fn time_slice_is_fatal() -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
@@ -367,10 +391,10 @@ pub fn time_slice_is_fatal() -> bool {
     // SAFETY: the child makes only system calls, allocates nothing, and ends without running any handler.
     let child = unsafe { libc::fork() };
     if child == 0 {
-        // SAFETY: takes integers only. A child that is killed shall leave no core dump.
+        // SAFETY: takes integers only. The call prevents a core dump if the filter kills the child.
         unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) };
         let _ = ask_for_time_slice(Duration::from_millis(1));
-        // SAFETY: ends the child at once.
+        // SAFETY: ends the child immediately.
         unsafe { libc::_exit(0) };
     }
     let mut status = 0;
@@ -379,53 +403,56 @@ pub fn time_slice_is_fatal() -> bool {
     !(has_ended && libc::WIFEXITED(status))
 }
 
-/// Elsewhere no such call is made.
+/// Returns false, because time slices are requested only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn time_slice_is_fatal() -> bool {
     false
 }
 
-/// Lets a static program look up hosts in `/etc/hosts` and DNS alone, which glibc has built in. Any other module of
-/// `nsswitch.conf` is a shared library, and one with thread-local data crashes a static program. Call it before any look-up.
+/// Restricts the host lookups of a statically linked program to `/etc/hosts` and DNS, which are built into
+/// glibc. Every other module in `nsswitch.conf` is a shared library, and one with thread-local data crashes a
+/// static program. Call this function before any lookup.
 pub fn avoid_name_modules_if_static() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
         unsafe extern "C" {
-            /// Declared in glibc's `nss.h`.
+            /// Overrides the services that `nsswitch.conf` lists for a database. Declared in glibc's `nss.h`.
             fn __nss_configure_lookup(
                 database: *const libc::c_char,
                 services: *const libc::c_char,
             ) -> libc::c_int;
         }
-        // SAFETY: takes an integer only. The entry is the address of the dynamic loader, if one has loaded the program.
+        // SAFETY: takes an integer only. `AT_BASE` is the address of the dynamic loader, or 0 in a static
+        // program.
         let has_loader = unsafe { libc::getauxval(libc::AT_BASE) } != 0;
         if !has_loader {
-            // SAFETY: both texts end with a zero byte. If it fails, the file decides as before.
+            // SAFETY: both strings are NUL-terminated. If the call fails, `nsswitch.conf` still applies.
             unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
         }
     }
 }
 
-/// How the calling thread is scheduled.
+/// Returns the scheduling attributes of the calling thread.
 #[cfg(target_os = "linux")]
 fn scheduling() -> io::Result<libc::sched_attr> {
-    // SAFETY: it consists of integers.
+    // SAFETY: `sched_attr` consists of integers, so all zeros is a valid value.
     let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
     let size = size_of::<libc::sched_attr>();
-    // SAFETY: `attributes` has room for `size` bytes.
+    // SAFETY: `attributes` is valid for writes of `size` bytes.
     check_size(|| unsafe {
         libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) as isize
     })?;
     Ok(attributes)
 }
 
-/// Threads choose their time slices on Linux only.
+/// Does nothing, because a thread can choose the length of its time slices only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn ask_for_time_slice(_slice: Duration) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies from a file to a socket inside the kernel; answers how many bytes went. `WouldBlock` if the socket is full.
+/// Copies bytes from a file to a socket inside the kernel (`sendfile`), and returns the number of bytes sent.
+/// Fails with `WouldBlock` if the socket's buffer is full.
 #[cfg(target_os = "linux")]
 pub fn send_file(socket: BorrowedFd<'_>, file: BorrowedFd<'_>, from: u64, len: usize) -> io::Result<usize> {
     let mut from = offset(from)?;
@@ -433,8 +460,8 @@ pub fn send_file(socket: BorrowedFd<'_>, file: BorrowedFd<'_>, from: u64, len: u
     check_size(|| unsafe { libc::sendfile(socket.as_raw_fd(), file.as_raw_fd(), &mut from, len) })
 }
 
-/// Writes to a socket whose next bytes follow at once: the kernel waits for them before it sends a packet that is not
-/// full. `WouldBlock` if the socket is full.
+/// Writes to a socket with `MSG_MORE`: the kernel waits for the next write before it sends a partial packet.
+/// Fails with `WouldBlock` if the socket's buffer is full.
 #[cfg(target_os = "linux")]
 pub fn send_before_more(socket: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
     let flags = libc::MSG_MORE | libc::MSG_NOSIGNAL;
@@ -442,7 +469,8 @@ pub fn send_before_more(socket: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usiz
     check_size(|| unsafe { libc::send(socket.as_raw_fd(), bytes.as_ptr().cast(), bytes.len(), flags) })
 }
 
-/// Elsewhere than on Linux files are read and written.
+/// Fails with `Unsupported`, because `sendfile` is used only on Linux. Callers read the file and write its
+/// bytes instead.
 #[cfg(not(target_os = "linux"))]
 pub fn send_file(
     _socket: BorrowedFd<'_>,
@@ -453,7 +481,7 @@ pub fn send_file(
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Elsewhere than on Linux nothing is told of what follows.
+/// Fails with `Unsupported`, because `MSG_MORE` exists only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn send_before_more(_socket: BorrowedFd<'_>, _bytes: &[u8]) -> io::Result<usize> {
     Err(io::ErrorKind::Unsupported.into())
@@ -467,7 +495,8 @@ fn check(mut call: impl FnMut() -> libc::c_int) -> io::Result<()> {
     check_size(|| call() as isize).map(|_| ())
 }
 
-/// Repeats a call that a signal interrupted; turns −1 into the thread's error.
+/// Runs a system call, retries it if a signal interrupts it, and converts a negative result into the error in
+/// `errno`.
 fn check_size(mut call: impl FnMut() -> isize) -> io::Result<usize> {
     loop {
         match usize::try_from(call()) {
@@ -489,13 +518,13 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn a_time_slice_leaves_the_priority_as_it_was() {
-        // SAFETY: takes an integer only. On Linux it concerns the calling thread alone.
+        // SAFETY: takes an integer only. On Linux it affects only the calling thread.
         let nice = unsafe { libc::nice(1) };
         let before = scheduling().unwrap();
         ask_for_time_slice(Duration::from_micros(200)).unwrap();
         let after = scheduling().unwrap();
         assert_eq!((after.sched_nice, after.sched_policy), (nice, before.sched_policy));
-        // A kernel that knows no such slices tells 0.
+        // A kernel without custom time slices reports 0.
         let has_slices = before.sched_runtime > 0 && before.sched_policy == libc::SCHED_OTHER as u32;
         assert_eq!(after.sched_runtime, if has_slices { 200_000 } else { before.sched_runtime });
     }
@@ -503,7 +532,7 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn a_filter_that_kills_at_a_time_slice_is_found_without_harm() {
-        // A filter holds for the thread that installs it, and for its children.
+        // A filter applies to the thread that installs it, and to that thread's children.
         let is_fatal_with = |forbidden: libc::c_long| {
             let filtered = move || {
                 let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
@@ -546,7 +575,7 @@ mod tests {
         assert_eq!(
             asked(65_536, libc::RLIM_INFINITY, 1 << 20),
             [libc::RLIM_INFINITY],
-            "it is higher already"
+            "the soft limit is already above the fallback"
         );
         assert!(asked(4096, 4096, 0).is_empty());
     }

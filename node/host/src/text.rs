@@ -1,7 +1,7 @@
-//! Text as people bring it: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Decodes user-supplied text: UTF-8 or UTF-16, with or without a byte-order mark (BOM).
 //!
-//! Whatever reads a file that people write reads it here: settings, plans, records. What these files mean is their
-//! readers' part.
+//! All files that users write, such as settings, plans and records, are read through this module. The callers
+//! parse the decoded text.
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::fmt;
@@ -9,31 +9,31 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// What bytes mean that are no Unicode.
+/// How to decode input that is not valid UTF-8 or UTF-16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Legacy {
-    /// Nothing: the format allows Unicode only.
+    /// Reject the input, because the file format allows only Unicode.
     Refused,
-    /// Latin-1: each byte is the character of its number.
+    /// Decode the input as Latin-1, in which each byte is the code point of one character.
     Latin1,
 }
 
-/// Why bytes are no text.
+/// The reason why bytes cannot be decoded as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoText {
-    /// They are marked as UTF-32.
+    /// The input starts with a UTF-32 byte-order mark.
     #[error("the text is UTF-32; save it as UTF-8")]
     Utf32,
-    /// They begin as UTF-16, and go on with something else.
+    /// The input starts as UTF-16, but contains an incomplete character.
     #[error("the text is damaged UTF-16: half a character is missing")]
     BrokenUtf16,
-    /// This byte on this line (from 1) belongs to no UTF-8.
+    /// The input is not valid UTF-8. Holds the first invalid byte and its line number, counted from 1.
     #[error(
         "the text is not UTF-8: line {1} has the byte 0x{0:02x}, as Latin-1 and Windows code pages \
          do; save it as UTF-8"
     )]
     NoUtf8(u8, usize),
-    /// There is a zero byte on this line (from 1).
+    /// The input contains a zero byte, as binary files do. Holds the line number, counted from 1.
     #[error("the text cannot be read: line {0} has a zero byte, as binary files have")]
     Binary(usize),
 }
@@ -47,7 +47,7 @@ pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
 pub fn read_file(path: &Path, bytes_max: usize, legacy: Legacy) -> Result<String, String> {
     let file = open(path).map_err(|error| error.to_string())?;
     let mut bytes = Vec::new();
-    // The size that a file tells is no bound: devices and pipes tell none.
+    // The file's reported size cannot enforce the limit, because devices and pipes report none.
     file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
     if bytes.len() > bytes_max {
         return Err(format!("the file is larger than {bytes_max} bytes"));
@@ -55,7 +55,8 @@ pub fn read_file(path: &Path, bytes_max: usize, legacy: Legacy) -> Result<String
     decode(&bytes, legacy).map_err(|error| error.to_string())
 }
 
-/// Bytes as text, without their byte-order mark.
+/// Decodes UTF-8 or UTF-16 bytes into a string, without the byte-order mark. `fallback` decides how to treat
+/// invalid UTF-8.
 pub fn decode(bytes: &[u8], legacy: Legacy) -> Result<String, NoText> {
     if is_utf32(bytes) {
         return Err(NoText::Utf32);
@@ -88,13 +89,14 @@ fn line_of(text: &[u8], at: usize) -> usize {
     1 + text[..at].iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// Its mark begins as that of UTF-16 does.
+/// Whether `bytes` start with a UTF-32 byte-order mark. This check must come first, because the little-endian
+/// UTF-32 mark starts with the UTF-16 mark.
 fn is_utf32(bytes: &[u8]) -> bool {
     bytes.starts_with(&[0xff, 0xfe, 0, 0]) || bytes.starts_with(&[0, 0, 0xfe, 0xff])
 }
 
-/// The kind of UTF-16 that text without a mark is: every second byte is zero as long as it is ASCII, and other text has
-/// no zero bytes at all.
+/// Detects UTF-16 without a byte-order mark, and returns its byte order. In UTF-16 every second byte of ASCII
+/// text is zero, whereas text in other encodings has no zero bytes.
 pub fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
     const LOOKED_AT: usize = 32;
     let bytes = &bytes[..bytes.len().min(LOOKED_AT) & !1];
@@ -109,19 +111,20 @@ pub fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
-/// Reads a stream without its byte-order mark, and as UTF-8 where the mark says UTF-16. All else passes as it is.
+/// A reader that strips a leading byte-order mark, and transcodes the stream to UTF-8 if the mark indicates
+/// UTF-16. All other input passes through unchanged.
 pub struct Unmarked<R> {
     source: R,
     has_begun: bool,
-    /// The first bytes, as far as they were not handed out yet.
+    /// The bytes that were read to detect the byte-order mark and have not been consumed yet.
     head: Piece,
-    /// For UTF-16 alone.
+    /// The UTF-16 decoder, or `None` if the stream is not UTF-16.
     decoder: Option<Decoder>,
     decoded: Piece,
     is_at_end: bool,
 }
 
-/// Bytes that are handed out bit by bit.
+/// A byte buffer that successive reads consume.
 #[derive(Default)]
 struct Piece {
     bytes: Vec<u8>,
@@ -147,13 +150,14 @@ impl Piece {
 }
 
 impl<R: Read> Unmarked<R> {
-    /// Reads `source`, from its first byte on.
+    /// Wraps `source`, which must be at the start of its stream.
     pub fn new(source: R) -> Self {
         let (head, decoded) = (Piece::default(), Piece::default());
         Self { source, has_begun: false, head, decoder: None, decoded, is_at_end: false }
     }
 
-    /// Reads as much at once as there is, and more only where a mark may not be over: somebody may be typing.
+    /// Reads the start of the stream and strips a byte-order mark. Reads again only while the bytes so far
+    /// could be an incomplete mark, so that interactive input does not block.
     fn begin(&mut self) -> io::Result<()> {
         const MARKS: [&[u8]; 3] = [&[0xef, 0xbb, 0xbf], &[0xff, 0xfe], &[0xfe, 0xff]];
         self.has_begun = true;
@@ -185,7 +189,7 @@ impl<R: Read> Unmarked<R> {
             self.is_at_end = read == 0;
             let Some(decoder) = &mut self.decoder else { return Ok(()) };
             let room = decoder.max_utf8_buffer_length_without_replacement(read);
-            let mut text = vec![0; room.expect("a piece is small")];
+            let mut text = vec![0; room.expect("a chunk is too small to overflow the length")];
             let (result, _, written) =
                 decoder.decode_to_utf8_without_replacement(&piece[..read], &mut text, self.is_at_end);
             if result != DecoderResult::InputEmpty {
@@ -198,7 +202,7 @@ impl<R: Read> Unmarked<R> {
     }
 }
 
-/// How much is read at once.
+/// The number of bytes to request in one read from the underlying stream.
 const PIECE_BYTES: usize = 64 << 10;
 
 fn read_some(source: &mut impl Read, out: &mut [u8]) -> io::Result<usize> {
@@ -263,9 +267,9 @@ mod tests {
     fn latin_1_is_read_where_the_format_has_it() {
         let bytes = b"# caf\xe9\na=1\n";
         assert_eq!(decode(bytes, Legacy::Latin1).as_deref(), Ok("# café\na=1\n"));
-        let refused = decode(b"{}\n\xe9", Legacy::Refused).expect_err("it is no UTF-8");
+        let refused = decode(b"{}\n\xe9", Legacy::Refused).expect_err("the input is not UTF-8");
         assert_eq!(refused, NoText::NoUtf8(0xe9, 2));
-        assert!(decode(b"\xef\xbb\xbf\xe9", Legacy::Latin1).is_err(), "the mark says UTF-8");
+        assert!(decode(b"\xef\xbb\xbf\xe9", Legacy::Latin1).is_err(), "the BOM declares UTF-8");
     }
 
     #[test]

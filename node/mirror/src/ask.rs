@@ -1,4 +1,4 @@
-//! The client's side of a command.
+//! The client side of the mirror commands: sends a command to a node and decodes the reply.
 
 use highwater_client::{ClientError, Connection};
 use highwater_mirror::message::{Answer, Command, decode, encode};
@@ -6,13 +6,14 @@ use highwater_mirror::status::MirrorStatus;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MirrorRequest;
 
-/// Sends a command to any node of a cluster, once. After an error that is retriable, it can be sent again.
+/// Sends a mirror command to any node of a cluster, without retries. The caller may send the command again
+/// after a retriable error.
 ///
-/// Statuses come as [`Answer::Status`], with their details.
+/// Statuses are always returned as [`Answer::Status`], with their details included.
 pub async fn ask(connection: &Connection, command: &Command) -> Result<Answer, ClientError> {
     let answer = match command {
         Command::Status { name } => match send(connection, &Command::Describe { name: name.clone() }).await {
-            // A controller of an earlier release knows only the other command.
+            // A controller of an earlier release does not support `Describe`, so fall back to `Status`.
             Err(ClientError::Kafka(code, _)) if !code.is_retriable() => send(connection, command).await,
             answer => answer,
         },

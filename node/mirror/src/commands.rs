@@ -1,4 +1,4 @@
-//! The commands of `highwater mirror`, on the active controller.
+//! Executes the commands of `highwater mirror` on the active controller.
 
 use crate::groups::{self, Held, Unheld};
 use crate::jobs::Place;
@@ -17,17 +17,20 @@ use highwater_protocol::messages::MirrorResponse;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The longest command: a mirror's definition, or the names of many topics.
+/// The maximum size of an encoded mirror command. The largest commands contain a mirror's definition or many
+/// topic names.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// The longest one that only asks: it has one name.
+/// The maximum size of an encoded read-only command, which contains at most one mirror name.
 const ASKING_BYTES_MAX: usize = 64 << 10;
-/// How many commands a node carries out at a time. Each may ask all brokers and the source.
+/// The maximum number of mirror commands that a node executes concurrently. Each command may send requests to
+/// all brokers and to the source.
 pub(crate) const COMMANDS_MAX: usize = 16;
-/// The most sentences in one answer.
+/// The maximum number of notes in the reply to one command. Further notes are only counted.
 const SENTENCES_MAX: usize = 100;
 
 impl Mirrors {
-    /// Whether a request only asks. Any other one changes something, or cannot be read.
+    /// Whether the encoded command is read-only. Returns false for a command that changes something or cannot
+    /// be decoded.
     pub fn only_asks(command: &[u8]) -> bool {
         command.len() <= ASKING_BYTES_MAX
             && matches!(
@@ -36,7 +39,8 @@ impl Mirrors {
             )
     }
 
-    /// Carries out a command whose rights are checked. `then` gets the response.
+    /// Executes an encoded command in the background, and passes the response to `on_response`. The caller must
+    /// have authorized the command.
     pub fn serve(self: &Arc<Self>, command: Bytes, then: Box<dyn FnOnce(MirrorResponse) + Send>) {
         let Ok(permit) = self.commands.clone().try_acquire_owned() else {
             let why = "The controller is busy with other commands about mirrors.".to_owned();
@@ -61,7 +65,8 @@ impl Mirrors {
         });
     }
 
-    /// A command that reads the source runs as a job, which its repetitions find by its `bytes`.
+    /// Executes a decoded command. A command that reads the source runs as a job, and its encoded `bytes` are
+    /// the key by which a retry finds that job.
     async fn carry_out(self: &Arc<Self>, command: Command, bytes: Bytes) -> Result<Answer, Refusal> {
         let (me, jobs) = (self.clone(), &self.jobs);
         match command {
@@ -99,7 +104,8 @@ impl Mirrors {
         }
     }
 
-    /// The tasks of a mirror, once they go by its present definition.
+    /// Returns the run of the named mirror. Fails if the mirror does not exist, and fails retriably if its
+    /// tasks do not use its current definition yet.
     fn started(&self, name: &str) -> Result<Arc<Running>, Refusal> {
         let image = self.host.image();
         plan::mirror_of(&image, name)?;
@@ -124,14 +130,15 @@ impl Mirrors {
         }
         let mut statuses = self.statuses(Some(name)).await?;
         for (status, why) in statuses.iter_mut().zip(failure) {
-            // The round of a paused mirror may have passed since, without reading anything.
+            // A regular round of a paused mirror may have cleared the failure since, without reading the
+            // source.
             status.trouble.get_or_insert(Failure { since: status.now, why: why.to_string() });
         }
         Ok(described(statuses))
     }
 
     async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Vec<MirrorStatus>, Refusal> {
-        // An empty plan waits until all that was planned before is committed.
+        // Committing an empty plan waits until all earlier plans are committed.
         let names = self.commit(|image| match name {
             Some(name) => plan::mirror_of(image, &name).map(|_| (Vec::new(), vec![name.clone()])),
             None => Ok((Vec::new(), image.mirrors().iter().map(|(name, _)| name.to_owned()).collect())),
@@ -155,7 +162,7 @@ impl Mirrors {
         let (run, scope) = (self.started(&scope.mirror)?, &scope);
         let mut catalog = None;
         if truncates {
-            // Nothing is dropped unless the source is there to fill it again.
+            // Truncate only if the source is available to copy the records again.
             let read = async {
                 let (source, selection) = run.source()?;
                 let image = self.host.image();
@@ -170,7 +177,7 @@ impl Mirrors {
                 read.await.map_err(|why| Refusal::invalid(format!("The source cannot be read: {why}")))?,
             );
         }
-        // A round that is under way would overwrite the new doubts.
+        // Lock out sync rounds, because a round in progress would overwrite the new offset conflicts.
         let _turn = if truncates { Some(run.syncing.turn.lock().await) } else { None };
         let held = if truncates { groups::held(&self, &run.name).await } else { Ok(Held::new()) };
         if matches!(held, Err(Unheld::Coordinator(_))) {

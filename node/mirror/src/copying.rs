@@ -1,4 +1,5 @@
-//! The task that copies the partitions of one mirror that this broker leads. [`Copier`] decides.
+//! The task that copies records for those partitions of one mirror that this broker leads. [`Copier`] makes the
+//! decisions, and this task sends its requests to the source and passes the responses back.
 
 use crate::source::Source;
 use crate::{Mirrors, Running};
@@ -11,11 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
-/// So many stopped partitions get a line of their own in the log at a time.
+/// The maximum number of stopped partitions that are logged individually at one time. One further line counts
+/// the rest.
 const STOPS_TOLD_MAX: usize = 10;
 
+/// An event for the copy task: a metadata change, a request for a report, or a response from the source.
 pub(crate) enum Event {
-    /// The metadata have changed.
+    /// The metadata has changed, so the task must recompute which partitions it copies.
     Assign,
     Report(oneshot::Sender<Vec<PartitionReport>>),
     Metadata(Result<MetadataResponse, SourceError>),
@@ -23,7 +26,8 @@ pub(crate) enum Event {
     Fetched(BrokerId, Result<FetchResponse, SourceError>),
 }
 
-/// The way to the task. Its queue is short: the copier has one request under way for each broker of the source.
+/// The handle through which events are sent to a mirror's copy task. The channel is unbounded but stays short,
+/// because the copier has one request in flight for each source broker.
 pub(crate) struct Handle {
     events: mpsc::UnboundedSender<Event>,
     is_outdated: AtomicBool,
@@ -36,7 +40,7 @@ impl Handle {
     }
 
     fn send(&self, event: Event) {
-        // The task ends with its mirror.
+        // The send fails only if the task has ended together with its mirror.
         let _ = self.events.send(event);
     }
 

@@ -1,4 +1,5 @@
-//! `create` on the active controller, and what `check` asks of it.
+//! Handles `highwater mirror create`, and the preview that `highwater mirror check` requests, on the active
+//! controller.
 
 use crate::commands::first_sentences;
 use crate::source::Source;
@@ -12,11 +13,13 @@ use highwater_mirror::plan;
 use highwater_mirror::selection::{Choice, Selection};
 use std::sync::Arc;
 
-/// What the remedies of a preview call the mirror.
+/// The placeholder name of the mirror in a preview. It appears in the commands that the preview's findings
+/// suggest.
 const PREVIEW_NAME: &str = "NAME";
 
 impl Mirrors {
-    /// Creates a mirror, or changes it. Without `options` it keeps those that it has.
+    /// Creates a mirror, or updates an existing one. If `options` is `None`, the mirror retains its current
+    /// options.
     pub(crate) async fn create(
         self: Arc<Self>,
         name: String,
@@ -52,13 +55,15 @@ impl Mirrors {
                 "No topic of the source matches yet, or the mirror's user may describe none.".to_owned(),
             );
         }
-        // The mirror's task would do the same. This way the topics are there when the command ends.
+        // The sync task would also apply the catalog, but applying it here ensures that the topics exist when
+        // the command returns.
         let findings = syncing::follow(&self, name, &catalog).await.map_err(|_| not_controller())?;
         notes.extend(sentences(&findings, |verdict| verdict > Verdict::Excluded));
         Ok(Answer::Done(notes))
     }
 
-    /// Reads all that a mirror would copy, and refuses a source that it could not copy.
+    /// Reads the source's catalog for a new or changed mirror. Rejects a source that is unreadable, is this
+    /// cluster itself, or denies permissions that the mirror needs.
     async fn read_new_source(
         &self,
         image: &MetadataImage,
@@ -89,7 +94,8 @@ impl Mirrors {
         Ok(catalog)
     }
 
-    /// The id alone does not tell: two clusters that began from one compose file have the same.
+    /// Whether the source is this cluster itself. Compares broker addresses as well as the cluster id, because
+    /// two clusters started from the same compose file have the same id.
     fn is_this_cluster(&self, source: &Source, cluster_id: &str) -> bool {
         let (image, theirs) = (self.host.image(), source.cluster().brokers());
         let mut ours = image.brokers().flat_map(|(_, registration)| &registration.endpoints);
@@ -97,7 +103,8 @@ impl Mirrors {
             && ours.any(|our| theirs.values().any(|their| their.host == our.host && their.port == our.port))
     }
 
-    /// What becomes of the topics and groups that the mirror has copied so far, and that the new selection leaves out.
+    /// Returns notes that tell the operator what happens to the topics and groups that the mirror already
+    /// copies, but that the new selection excludes.
     fn narrowing_notes(&self, image: &MetadataImage, name: &str, selection: &Selection) -> Vec<String> {
         let topics = syncing::copies(image, name).into_iter();
         let topics =
@@ -117,7 +124,8 @@ impl Mirrors {
             .collect()
     }
 
-    /// Plans a new mirror and all that it would copy, on metadata that are thrown away afterwards.
+    /// Plans a new mirror and everything that it would copy against a scratch copy of the metadata, and returns
+    /// the findings. Commits nothing.
     pub(crate) async fn preview(
         self: Arc<Self>,
         mirror: Mirror,
@@ -140,7 +148,8 @@ impl Mirrors {
     }
 }
 
-/// A command without `--source-config` changes other options. The secrets never go to another address that way.
+/// Copies the existing client settings into `requested` if the command has no `--source-config`. Does so only
+/// if the broker and registry addresses are unchanged, so that the secrets are never sent to another address.
 fn keep_credentials(known: &Mirror, wanted: &mut Mirror) {
     let has_no_settings = open_client(&wanted.client).is_some_and(|settings| settings.is_empty());
     let has_same_registry = wanted.schemas_url.is_none() || wanted.schemas_url == known.schemas_url;

@@ -1,4 +1,5 @@
-//! The way to a source, of any kind: TCP with TLS in a process, a simulated network in the simulator.
+//! A type-erased dialer for a mirror's source cluster: TCP or TLS in production, and a simulated network in the
+//! simulator.
 
 use highwater_client::{Dial, Login, Stream};
 use highwater_core::config::ConfigMap;
@@ -9,7 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Makes the way to a source from a client's settings. An error is a sentence for the operator, and has no secret.
+/// A function that creates the dialer for a source cluster from Kafka client settings. An error is a message
+/// for the operator, and contains no secret.
 pub type OpenSource = Arc<dyn Fn(&ConfigMap) -> Result<SourceDial, String> + Send + Sync>;
 
 trait AnyStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -34,12 +36,12 @@ impl<D: Dial> AnyDial for D {
     }
 }
 
-/// Any [`Dial`], so that the code of mirrors is compiled once.
+/// A type-erased [`Dial`], so that the mirror code is compiled only once for all transports.
 #[derive(Clone)]
 pub struct SourceDial(Arc<dyn AnyDial>);
 
 impl SourceDial {
-    /// Connects as `dial` does.
+    /// Wraps `dial`, to which all calls are delegated.
     pub fn new(dial: impl Dial) -> Self {
         Self(Arc::new(dial))
     }
@@ -63,7 +65,7 @@ impl Dial for SourceDial {
     }
 }
 
-/// A connection of a [`SourceDial`].
+/// A type-erased connection that a [`SourceDial`] opened.
 pub struct SourceStream(Box<dyn AnyStream>);
 
 impl fmt::Debug for SourceStream {

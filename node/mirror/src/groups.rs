@@ -1,4 +1,5 @@
-//! The active controller takes the offsets of the source's groups to our coordinators.
+//! Copies the committed offsets of the source's groups to the target's group coordinators. Runs on the active
+//! controller.
 
 use crate::syncing::Memory;
 use crate::{Mirrors, Running, interrupted};
@@ -22,23 +23,27 @@ use std::time::Duration;
 
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// A coordinator writes the offsets of a group as one batch, so a large group comes in parts of about this size.
+/// The approximate maximum size of the offsets in one commit. A coordinator writes a commit as one batch, so
+/// the offsets of a large group are split into parts.
 const PART_BYTES_MAX: usize = 256 << 10;
-/// What a record needs beside the group's id and the metadata: above all a topic's name.
+/// The estimated size of an offset record without its group id and metadata string. The topic name accounts for
+/// most of it.
 const RECORD_BYTES: usize = 350;
 
-/// What the groups of this cluster have in a mirror's topics, by id.
+/// The offsets and activity of the target cluster's groups in a mirror's topics, by group id.
 pub(crate) type Held = SortedMap<String, HeldGroup>;
 
-/// Why that is not known. All offsets are sent then, and the coordinators tell which groups work here.
+/// The reason why the target cluster's group offsets could not be read. The mirror then sends all source
+/// offsets, and the coordinators' replies show which groups are active on the target.
 pub(crate) enum Unheld {
-    /// Brokers of an earlier release would not answer.
+    /// The cluster's feature level is too low: brokers of an earlier release would not reply to the query.
     Level,
-    /// A coordinator has not answered.
+    /// A group coordinator was unavailable, timed out or replied with this error.
     Coordinator(ErrorCode),
 }
 
-/// Asks all coordinators. That also keeps the copied offsets from expiring.
+/// Queries all of the target's group coordinators for their groups' offsets in the mirror's topics. The query
+/// also prevents the copied offsets from expiring.
 pub(crate) async fn held(mirrors: &Arc<Mirrors>, name: &str) -> Result<Held, Unheld> {
     let image = mirrors.host.image();
     if !image.takes_mirror_options() {
@@ -69,14 +74,16 @@ pub(crate) async fn held(mirrors: &Arc<Mirrors>, name: &str) -> Result<Held, Unh
     failure.map_or(Ok(held), |code| Err(Unheld::Coordinator(code)))
 }
 
-/// The groups that have yet to start here in some topic.
+/// Returns the selected groups that have not yet started to consume some mirrored topic on the target, and so
+/// still follow the source.
 pub(crate) fn following<'a>(held: &'a Held, selection: &'a Selection) -> impl Iterator<Item = &'a HeldGroup> {
     held.values().filter(|group| {
         selection.has_group(&group.id) && group.topics.values().any(|topic| !topic.works_here)
     })
 }
 
-/// The groups of an earlier wave that have yet to start here, and whose offsets a later `--groups` has left to go stale.
+/// Returns the groups of an earlier migration wave that have not yet started on the target, and that a later
+/// `--groups` no longer matches. Their copied offsets are going stale.
 fn left_behind<'a>(held: &'a Held, selection: &'a Selection) -> impl Iterator<Item = &'a HeldGroup> {
     held.values().filter(|group| {
         selection.overlooks_group(&group.id) && group.topics.values().any(|topic| !topic.works_here)
@@ -87,9 +94,10 @@ fn error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// Compares the offsets of both clusters, and copies those that differ.
+/// Compares the group offsets of source and target, and copies those that differ.
 ///
-/// `promoting` has the topics whose last copy before a promotion this is. Their offsets must be stable.
+/// `promoting` lists the topics for which this is the last copy before a promotion. Their offsets must be
+/// stable: no open transaction may contain them.
 pub(crate) async fn copy(
     mirrors: &Arc<Mirrors>,
     run: &Running,
@@ -105,7 +113,7 @@ pub(crate) async fn copy(
     let told = SortedSet::from_iter(read.groups.iter().map(|group| group.id.clone()));
     let is_all_read = read.findings.iter().all(|finding| !finding.verdict.holds_up());
     if is_all_read && held.is_ok() {
-        // A group that only this cluster has may yet commit at the source.
+        // A group that exists only on the target may still commit at the source later.
         let only_here =
             ours.values().filter(|group| selection.has_group(&group.id) && !told.contains(&group.id));
         read.groups.extend(only_here.map(|group| SourceGroup {
@@ -122,7 +130,7 @@ pub(crate) async fn copy(
     let mut compared = here.compare(&read.groups, movements);
     compared.findings.extend(unstable(&read.groups, promoting));
     if let Err(why) = &held {
-        // Without our side, only the coordinators' answers say what differs.
+        // Without the target's offsets, only the coordinators' replies show what differs.
         compared
             .findings
             .iter_mut()
@@ -145,7 +153,8 @@ pub(crate) async fn copy(
     Ok(compared)
 }
 
-/// Takes the changes to our coordinators, and notes those that they refuse.
+/// Sends the changed offsets to the target's coordinators, and records a finding for each group whose offsets
+/// were rejected.
 async fn commit_changes(
     mirrors: &Arc<Mirrors>,
     run: &Running,
@@ -204,10 +213,13 @@ fn unstable(groups: &[SourceGroup], promoting: &[String]) -> Vec<Finding> {
     findings
 }
 
-/// A source drops the offsets of a topic that it deletes, and hides those of one that the mirror's user may not describe. The
-/// leaders may not have noticed either yet, and a failover needs those offsets. So the source is asked once more.
+/// Removes from `changes` the offsets of topics that the source no longer shows or has recreated, and returns a
+/// finding for each such topic.
 ///
-/// No leader watches the source of a promoted topic, so there any change needs that question.
+/// A source drops the offsets of a deleted topic, and hides those of a topic that the mirror's user may not
+/// describe. The target's leaders may not have noticed yet, and a failover needs those offsets. So the source's
+/// metadata is checked again before an offset is removed. No leader monitors the source of a promoted topic, so
+/// every change to such a topic is checked.
 async fn keep_offsets_of_lost_topics(
     mirrors: &Mirrors,
     run: &Running,
@@ -246,7 +258,8 @@ async fn keep_offsets_of_lost_topics(
 }
 
 impl Mirrors {
-    /// Lets groups that have worked here follow the source again, or shows what that would change.
+    /// Makes groups that have already been active on the target follow the source's offsets again. If
+    /// `should_execute` is false, only reports what would change.
     pub(crate) async fn attach(
         self: &Arc<Self>,
         run: &Running,
@@ -304,7 +317,8 @@ impl Mirrors {
                     change.group
                 )));
             }
-            // They may start here before the next round has seen them follow.
+            // Reset the groups' tracked offsets and conflicts now, because the groups may start on the target
+            // before the next round sees them follow the source.
             let is_attached = |group: &str| ids.iter().any(|id| id == group);
             memory.movements.retain(|group| !is_attached(group));
             self.commit(|image| {
@@ -331,7 +345,8 @@ fn no_such_group(id: &str, is_selected: bool, findings: &[Finding]) -> Refusal {
     })
 }
 
-/// No client may have asked for a coordinator yet.
+/// Creates a coordinator's internal topic if it does not exist, which is the case until a client first looks up
+/// a coordinator.
 async fn create_internal_topic(mirrors: &Mirrors, topic: &CoordinatorTopic) -> Result<(), SourceError> {
     if mirrors.host.image().topic(topic.name).is_some() {
         return Ok(());
@@ -350,7 +365,8 @@ async fn create_internal_topic(mirrors: &Mirrors, topic: &CoordinatorTopic) -> R
     created.map_err(|code| SourceError::Unavailable(format!("{} cannot be created: {code}", topic.name)))
 }
 
-/// Sends each group to its coordinator. Returns the outcomes in the same order.
+/// Sends each group's offsets to its coordinator on the target. Returns one outcome for each group, in the same
+/// order.
 async fn send(
     mirrors: &Arc<Mirrors>,
     groups: &[GroupOffsets],
@@ -365,7 +381,7 @@ async fn send(
     let image = mirrors.host.image();
     let unanswered = GroupOutcome::Failed(ErrorCode::CoordinatorNotAvailable.code());
     let mut outcomes = vec![GroupOutcome::Taken; groups.len()];
-    // For each broker its parts, and the places of their groups.
+    // For each broker: the parts to send, and for each part the index of its group in `groups`.
     let mut by_broker: SortedMap<BrokerId, (Vec<GroupOffsets>, Vec<usize>)> = SortedMap::new();
     for (place, group) in groups.iter().enumerate() {
         let Some((_, broker)) = OFFSETS.leader_of(&image, &group.group) else {
@@ -374,7 +390,8 @@ async fn send(
         };
         let longest = group.offsets.iter().map(|(_, _, metadata)| metadata.len()).max().unwrap_or_default();
         let (parts, places) = by_broker.entry(broker).or_default();
-        // A share group loses its offsets topic by topic, and each of them is a write of its own.
+        // Do not split a share group: its offsets are removed topic by topic, and each topic is a separate
+        // write.
         let at_once = if group.is_share {
             usize::MAX
         } else {

@@ -1,4 +1,4 @@
-//! What mirrors need of their node.
+//! The interface through which mirrors access the node on which they run.
 
 use crate::schemas::SchemaCopier;
 use bytes::Bytes;
@@ -14,46 +14,50 @@ use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// A node, as its mirrors see it. Nothing here waits.
+/// The services that a node provides to its mirrors. No method blocks.
 pub trait Host: Logs + Send + Sync {
-    /// The node's id.
+    /// Returns this node's id.
     fn id(&self) -> BrokerId;
 
-    /// What its file, environment and command line say.
+    /// Returns the node's static settings, from its configuration file, environment and command line.
     fn fixed(&self) -> &ConfigMap;
 
-    /// Its clocks.
+    /// Returns the current time of the node's monotonic and wall clocks.
     fn now(&self) -> Now;
 
-    /// A fresh random id.
+    /// Generates a random id for a new topic.
     fn new_topic_id(&self) -> TopicId;
 
-    /// The committed metadata.
+    /// Returns the image of the committed metadata.
     fn image(&self) -> Arc<MetadataImage>;
 
-    /// The active controller, as far as this node knows.
+    /// Returns the id of the active controller, if this node knows one.
     fn active_controller(&self) -> Option<BrokerId>;
 
-    /// Whether this node is the active controller, and can plan.
+    /// Whether this node is the active controller and can plan metadata changes.
     fn is_active_controller(&self) -> bool;
 
-    /// Calls `plan` with the newest metadata, unless this node does not plan. `done` is told once the records are committed and
-    /// carried out, and is dropped if they may never be.
+    /// Calls `plan` with the newest metadata and submits the returned records, unless this node is not the
+    /// active controller. Completes `done` once the records are committed and applied, and drops `done` if they
+    /// may never be.
     fn submit(&self, plan: &mut dyn FnMut(&MetadataImage) -> Vec<Record>, done: oneshot::Sender<()>);
 
-    /// Sends a message to the mirrors of another node. It may get lost. False if it has not even left.
+    /// Sends a message to the mirror service of another node. Delivery is not guaranteed. Returns false if the
+    /// message could not even be sent.
     fn send(&self, to: BrokerId, message: Bytes) -> bool;
 
-    /// Hands a group's offsets to its coordinator, if that lives here. With `attaches` they replace the group's own.
+    /// Passes a group's copied offsets to its coordinator, if the coordinator is on this node. With
+    /// `should_attach`, they replace the offsets that the group itself committed on the target.
     fn copy_offsets(&self, offsets: GroupOffsets, attaches: bool, done: oneshot::Sender<GroupOutcome>);
 
-    /// Asks one partition of `__consumer_offsets` what its groups have in these topics. No answer comes unless it lives here.
+    /// Queries one partition of `__consumer_offsets` for its groups' offsets in `topics`. The receiver yields a
+    /// reply only if that coordinator is on this node.
     fn held_offsets(
         &self,
         coordinator: TopicPartition,
         topics: Arc<SortedMap<String, TopicId>>,
     ) -> oneshot::Receiver<Result<Vec<HeldGroup>, ErrorCode>>;
 
-    /// A copier from the schema registry at `url` into this cluster's.
+    /// Creates a copier from the schema registry at `url` into this cluster's registry.
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String>;
 }

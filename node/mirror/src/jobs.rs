@@ -1,6 +1,7 @@
-//! Work for commands that may take longer than a request can wait, because it reads a slow source.
+//! Background jobs for mirror commands that read the source, which may take longer than a request can wait.
 //!
-//! A command waits for its job only for a moment. It is then refused with [`STILL_READING`] and sent again, and finds the same job.
+//! A command waits only briefly for its job, and is then rejected with [`STILL_READING`]. The client sends the
+//! command again, and the retry joins the same job.
 
 use crate::Task;
 use bytes::Bytes;
@@ -13,17 +14,18 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// Whoever waits hears of it after this time.
+/// How long one request waits for its job before it is rejected with `STILL_READING`.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
-/// A job for which nobody has asked for so long has lost its command.
+/// The time after which a job is cancelled if no request has joined it, because its client has given up.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 const JOBS_MAX: usize = 16;
 
-/// Which of the places for jobs a command may take.
+/// How many of the `JOBS_MAX` job slots are available to a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     Any,
-    /// Only one of the first half. Those who may only look must not keep the operator out.
+    /// The job starts only while fewer than half of the slots are in use, so that users with read-only access
+    /// cannot lock the operator out.
     Spare,
 }
 
@@ -31,16 +33,19 @@ type Outcome = Result<Box<dyn Any + Send>, Refusal>;
 
 struct Job {
     _task: Task,
-    /// One command at a time waits for it, and only that one gets it.
+    /// Receives the job's result. Only one request at a time waits on the receiver, and only that request
+    /// obtains the result.
     outcome: Arc<tokio::sync::Mutex<Option<oneshot::Receiver<Outcome>>>>,
     asked_at: Instant,
 }
 
+/// The running background jobs of mirror commands, by the key that identifies a command across its retries.
 #[derive(Default)]
 pub(crate) struct Jobs(Mutex<SortedMap<Bytes, Job>>);
 
 impl Jobs {
-    /// Waits for the job with this key. If there is none, `work` becomes that job.
+    /// Waits for the result of the job with this key, and first starts `work` as that job if none exists. Fails
+    /// with `STILL_READING` if the job does not finish within `WAIT_TIMEOUT`.
     pub(crate) async fn join<T: Send + 'static>(
         &self,
         key: Bytes,
@@ -85,7 +90,7 @@ impl Jobs {
         timeout(WAIT_MAX, waiting).await.ok().flatten().unwrap_or_else(still_reading)
     }
 
-    /// Ends all jobs.
+    /// Cancels all jobs.
     pub(crate) fn clear(&self) {
         let jobs = std::mem::take(&mut *self.0.lock());
         drop(jobs);

@@ -1,4 +1,5 @@
-//! Runs a node's mirrors: carries out what `highwater-mirror` decides, over the Kafka client.
+//! Runs a node's mirrors: executes the decisions of `highwater-mirror`, and reaches each source cluster through
+//! the Kafka client.
 //!
 //! ```text
 //!                     every broker                              the active controller
@@ -7,7 +8,8 @@
 //!                                                            [commands] ◀── highwater mirror
 //! ```
 //!
-//! Each node has four tasks for each mirror, however many partitions that has. It reaches its broker through [`Host`].
+//! Each node runs four tasks for each mirror, regardless of the number of partitions. The tasks access the
+//! local broker through [`MirrorHost`].
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -50,7 +52,8 @@ use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinHandle;
 
-/// The mirrors of one node.
+/// Runs all mirrors on one node: supervises their tasks, and handles mirror commands and messages from other
+/// nodes.
 pub struct Mirrors {
     host: Box<dyn Host>,
     open_source: Option<OpenSource>,
@@ -63,26 +66,31 @@ pub struct Mirrors {
     bell: Notify,
 }
 
-/// The task that starts and ends the others. A cluster that never had a mirror does without.
+/// The state of the task that starts and stops the tasks of each mirror.
+///
+/// The state changes from `NotStarted` to `Running` when the metadata first contains a mirror, so a cluster
+/// that never had a mirror runs no task. `MirrorService::stop` moves any state to `Stopped`, which is final.
 enum Supervisor {
     Unneeded,
     Running(JoinHandle<()>),
     Stopped,
 }
 
-/// One mirror, for as long as its source, login and patterns stay the same.
+/// The state that the tasks of one mirror share. The run and its tasks are replaced when the mirror's
+/// definition or options change, except for its pause flag and rate limit.
 struct Running {
     name: String,
     mirror: Mirror,
     options: Arc<MirrorOptions>,
-    /// The way to the source for everything but records, whose fetches would hold it up.
+    /// The client of the source cluster and the mirror's selection, or the reason why they are unusable. Record
+    /// fetches use a separate client, so that they do not delay the requests of this one.
     source: Result<(Source, Selection), SourceError>,
     copying: copying::Handle,
     syncing: syncing::Shared,
     schemas: schemas::Shared,
 }
 
-/// Aborts a task when it is dropped.
+/// A task handle that aborts the task when dropped.
 struct Task(JoinHandle<()>);
 
 impl Drop for Task {
@@ -98,7 +106,8 @@ impl fmt::Debug for Mirrors {
 }
 
 impl Mirrors {
-    /// Nothing runs yet. Questions to other nodes are numbered from what follows from `seed`.
+    /// Creates the service without starting any task. `seed` determines the first id of the requests to other
+    /// nodes.
     pub fn new(host: Box<dyn Host>, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
         Arc::new(Self {
             host,
@@ -113,7 +122,8 @@ impl Mirrors {
         })
     }
 
-    /// The node has started, metadata were carried out that may concern a mirror, or another node is the active controller.
+    /// Makes the supervisor re-read the metadata, and starts it if a mirror exists. The node calls this at
+    /// startup, after it applies metadata that may affect a mirror, and when the active controller changes.
     pub fn look_again(self: &Arc<Self>) {
         self.bell.notify_one();
         let mut supervisor = self.supervisor.lock();
@@ -122,7 +132,7 @@ impl Mirrors {
         }
     }
 
-    /// Ends all tasks, for good.
+    /// Stops all mirror tasks and jobs permanently.
     pub fn stop(&self) {
         self.jobs.clear();
         if let Supervisor::Running(task) =
@@ -177,7 +187,7 @@ impl Mirrors {
         *self.running.lock() = running;
     }
 
-    /// A new client of a mirror's source. It connects when it is first used.
+    /// Creates a client of the mirror's source cluster. The client connects on first use.
     fn open(&self, mirror: &Mirror) -> Result<Source, SourceError> {
         let unusable = |why: &str| SourceError::Unusable(why.to_owned());
         let open = self
@@ -197,7 +207,9 @@ impl Mirrors {
         PlanContext { node: self.host.id(), fixed: self.host.fixed() }
     }
 
-    /// Plans at once, on the newest metadata. The future ends when the records are committed, and carried out here.
+    /// Calls `plan` immediately on the newest metadata, and submits its records. The future completes when the
+    /// records are committed and applied on this node. It fails if `plan` rejects the change or this node is
+    /// not the active controller.
     fn commit<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&MetadataImage) -> Result<(Vec<Record>, R), Refusal>,
@@ -225,7 +237,8 @@ fn not_controller() -> Refusal {
 }
 
 impl Running {
-    /// Whether its tasks can go on under the definition in these metadata.
+    /// Whether this run still matches the mirror's definition in `image`, so that its tasks can continue. The
+    /// pause flag and the rate limit are ignored.
     fn is_current(&self, image: &MetadataImage) -> bool {
         let way = |it: &Mirror| Mirror { is_paused: false, bytes_per_second_max: None, ..it.clone() };
         image.mirrors().get(&self.name).is_some_and(|now| way(now) == way(&self.mirror))
@@ -237,7 +250,8 @@ impl Running {
     }
 }
 
-/// A commit that has failed ends a round as a source that is away does: the next round, or the next controller, goes on.
+/// Converts a failed metadata commit into a transient source error. The sync round ends as if the source were
+/// unavailable, and the next round or the next controller continues.
 fn interrupted(refusal: Refusal) -> SourceError {
     SourceError::Unavailable(refusal.message)
 }

@@ -1,4 +1,4 @@
-//! Questions of the active controller, and the brokers' answers.
+//! The mirror requests that the active controller sends to brokers, and the brokers' handling of them.
 
 use crate::Mirrors;
 use highwater_core::coordinator::group::HeldGroup;
@@ -12,12 +12,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How soon a message is tried again while the way to a node opens.
+/// The delay before a message is sent again while the connection to its node is still being established.
 const SEND_PAUSE: Duration = Duration::from_millis(20);
 const REPLY_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Mirrors {
-    /// Takes a message of another node.
+    /// Handles an encoded mirror request or reply from another node.
     pub fn received(self: &Arc<Self>, from: BrokerId, message: &[u8]) {
         match decode(message) {
             Some(PeerMessage::Question(number, question)) => {
@@ -29,14 +29,15 @@ impl Mirrors {
             }
             Some(PeerMessage::Reply(number, reply)) => {
                 let waiting = self.asked.lock().close(number);
-                // The controller may have given up.
+                // The requester may have timed out already.
                 drop(waiting.map(|waiting| waiting.send(reply)));
             }
-            None => tracing::warn!(from = from.0, "a message about a mirror cannot be read; it is dropped"),
+            None => tracing::warn!(from = from.0, "dropping a mirror message that cannot be decoded"),
         }
     }
 
-    /// Asks all these brokers at once. Returns the replies in the same order; `None` where none has come in time.
+    /// Sends each request to its broker, all concurrently. Returns the replies in the same order, with `None`
+    /// for each broker that did not reply within `reply_timeout`.
     pub(crate) async fn ask_all(
         self: &Arc<Self>,
         questions: Vec<(BrokerId, Question)>,
@@ -80,7 +81,7 @@ impl Mirrors {
                 Some(run) => Reply::Report(run.copying.report().await),
                 None => Reply::Report(Vec::new()),
             },
-            // A deposed controller would bring older offsets than its successor has.
+            // Reject a deposed controller, whose offsets may be older than those of its successor.
             Question::Offsets(_) | Question::Attach(_) if self.host.active_controller() != Some(from) => {
                 Reply::NotFromController
             }
@@ -125,7 +126,8 @@ impl Mirrors {
     }
 }
 
-/// The simulator's runtime has no `timeout_at`.
+/// Returns the time that remains until `deadline`, for use with `timeout`. The simulator's runtime has no
+/// `timeout_at`.
 fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }

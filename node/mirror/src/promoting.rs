@@ -1,7 +1,11 @@
-//! `promote` and `failover` on the active controller. Each is two batches of metadata: one that closes the topics, and one that
-//! lets producers in. A command that dies in between leaves nothing but the first, which lapses.
+//! Executes `highwater mirror promote` and `failover` on the active controller.
 //!
-//! A slow source is read by a [job](crate::jobs). Only a command that still waits commits what that has prepared.
+//! Each command commits two batches of metadata. The first moves the topics to the phase `Promoting` or
+//! `FailingOver`. The second moves them to `Promoted` or `FailedOver`, which makes them writable. If the
+//! command dies in between, the first phase expires and copying resumes.
+//!
+//! A [job](crate::jobs) reads the source, which may be slow. The job only prepares a promotion, and only a
+//! command that is still waiting commits it.
 
 use crate::jobs::Place;
 use crate::source::NoEnds;
@@ -21,41 +25,45 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// What was read of the source counts for so long.
+/// How long a successful readiness check stays valid. If the command receives an older result, the source is
+/// read again.
 const READY_TIME_MAX: Duration = Duration::from_secs(1);
-/// How long a failover waits for leaders to say where they have stopped.
+/// How long a failover waits for the partition leaders to report the offsets at which they stopped copying.
 const STOP_TIME_MAX: Duration = Duration::from_secs(3);
 const STOP_PAUSE: Duration = Duration::from_millis(30);
 const LAPSE_TICK: Duration = Duration::from_secs(1);
 
-/// What attempts remember of each other.
+/// The state that persists between the attempts of promotions and failovers of one mirror.
 #[derive(Default)]
 pub(crate) struct Attempts {
-    /// When a command last asked for each closed topic.
+    /// When a command last requested the promotion or failover of each topic. The operation expires if no
+    /// command renews it.
     asked_at: SortedMap<TopicId, Instant>,
-    /// The source's ends, and since when they stand still.
+    /// Each topic's end offsets at the source, and the time since which they have been unchanged.
     ends: SortedMap<TopicId, (SourceEnds, Instant)>,
     fenced: SortedSet<TopicId>,
 }
 
-/// The topics of a command that are not promoted yet.
+/// The topics of a promotion or failover command that are not writable yet.
 #[derive(Clone)]
 struct Closed {
     ids: Vec<TopicId>,
     names: Vec<String>,
-    /// Whether the command has named no topics, and so means all that the source has.
+    /// Whether the command named no topics, and so applies to all topics of the source.
     means_all: bool,
 }
 
-/// What an attempt has come to.
+/// The result of one attempt to prepare a promotion: the conditions that it still waits for, or readiness.
 enum Prepared {
     Waiting(Vec<String>),
-    /// Nothing was missing at this time, when the source had these ends.
+    /// The copy was complete at the given time, so the topics can be promoted. Also holds the source's end
+    /// offsets and the leaders' reports from that check.
     Ready(Instant, Vec<(TopicId, SourceEnds)>, Reports),
 }
 
 impl Mirrors {
-    /// Notes that a command still waits for these topics. Returns those that are not promoted yet.
+    /// Records that a command is still waiting for the topics in `scope`, which postpones the expiry. Returns
+    /// the topics that are not writable yet.
     fn renew(&self, run: &Running, scope: &Scope) -> Result<Closed, Refusal> {
         let image = self.host.image();
         let topics = plan::in_scope(&image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own());
@@ -106,7 +114,7 @@ impl Mirrors {
             }
             tracing::info!(
                 mirror = run.name,
-                "promoted, with nothing missing: {}",
+                "promoted with no missing records: {}",
                 plan::listed(&closed.names)
             );
         }
@@ -127,7 +135,8 @@ impl Mirrors {
         ))
     }
 
-    /// One attempt. What only an operator can mend is a refusal, because producers stand still while the command waits.
+    /// Makes one attempt to prepare a promotion. A problem that only an operator can fix is a rejection instead
+    /// of a reason to wait, because producers are stopped while the command waits.
     async fn prepare(
         self: &Arc<Self>,
         run: &Running,
@@ -136,7 +145,7 @@ impl Mirrors {
     ) -> Result<Prepared, Refusal> {
         let attempt = async {
             if fences && !closed.ids.iter().all(|id| run.syncing.attempts.lock().fenced.contains(id)) {
-                // Writers are not shut out for a promotion that cannot succeed.
+                // Do not fence the source's producers for a promotion that cannot succeed.
                 let findings = self.findings_for(run, closed, Round::Complete).await?;
                 if findings.iter().any(|finding| finding.verdict >= Verdict::Unknown) {
                     return Ok(Err(findings));
@@ -157,7 +166,7 @@ impl Mirrors {
         }
     }
 
-    /// Compares both clusters now. Returns what holds these topics up.
+    /// Runs a sync round, and returns the findings that block the promotion of the `pending` topics.
     async fn findings_for(
         self: &Arc<Self>,
         run: &Running,
@@ -174,7 +183,8 @@ impl Mirrors {
         Ok(findings.iter().filter(|it| it.verdict.holds_up()).filter_map(|it| it.within(is_meant)).collect())
     }
 
-    /// The inner error has the findings that hold the promotion up.
+    /// Checks whether the `pending` topics are ready for promotion. The outer error means that the source could
+    /// not be read, and the inner error holds the findings that block the promotion.
     async fn try_promotion(
         self: &Arc<Self>,
         run: &Running,
@@ -218,7 +228,8 @@ impl Mirrors {
         self.commit(|image| plan::begin_failover(image, scope)).await?;
         let closed = self.renew(run, scope)?;
         let reports = self.last_reports(run, &closed).await;
-        // A topic that the mirror has created meanwhile was not closed.
+        // Name the topics explicitly, because a topic that the mirror created in the meantime is not in the
+        // `FailingOver` phase.
         let named = Scope { mirror: scope.mirror.clone(), topics: closed.names };
         if !named.topics.is_empty() {
             self.commit(|image| plan::fail_over(image, &named, &reports)).await?;
@@ -237,7 +248,8 @@ impl Mirrors {
         Ok(Answer::FailedOver(Box::new(status)))
     }
 
-    /// The reports of the leaders that have stopped copying these topics in time.
+    /// Polls the leaders until all partitions of the `pending` topics have stopped copying, or
+    /// `STOP_REPORT_TIMEOUT` has passed. Returns the reports of the partitions that stopped.
     async fn last_reports(self: &Arc<Self>, run: &Running, closed: &Closed) -> Reports {
         let (deadline, image) = (Instant::now() + STOP_TIME_MAX, self.host.image());
         let ids = SortedSet::from_iter(closed.ids.iter().copied());
@@ -273,7 +285,8 @@ async fn source_ends(run: &Running, closed: &Closed) -> Result<Vec<(TopicId, Sou
     Ok(ends)
 }
 
-/// The topics whose ends have not stood still for long enough.
+/// Records the latest end offsets at the source, and returns the topics whose end offsets have not been
+/// unchanged for `STILLNESS` yet.
 fn moving<'a>(run: &Running, closed: &'a Closed, ends: &[(TopicId, SourceEnds)]) -> Vec<&'a String> {
     let mut attempts = run.syncing.attempts.lock();
     let mut moving = Vec::new();
@@ -289,13 +302,14 @@ fn moving<'a>(run: &Running, closed: &'a Closed, ends: &[(TopicId, SourceEnds)])
     moving
 }
 
-/// Since when the ends of all these topics stand still.
+/// Returns the time since which the source's end offsets of all `pending` topics have been unchanged.
 fn still_since(run: &Running, closed: &Closed) -> Option<Instant> {
     let attempts = run.syncing.attempts.lock();
     closed.ids.iter().filter_map(|id| Some(attempts.ends.get(id)?.1)).max()
 }
 
-/// Opens the topics to the mirror again whose command is gone. Rests without a timer while no topic is closed.
+/// The task that cancels a promotion or failover whose command has stopped retrying, so that copying resumes.
+/// Sleeps without a timer while none is in progress.
 pub(crate) async fn watch_lapses(mirrors: Arc<Mirrors>, run: Arc<Running>) {
     loop {
         let image = mirrors.host.image();
@@ -317,7 +331,7 @@ pub(crate) async fn watch_lapses(mirrors: Arc<Mirrors>, run: Arc<Running>) {
             tracing::warn!(
                 mirror = run.name,
                 topics,
-                "a promotion is given up, as its command is gone; the copy goes on"
+                "cancelled a promotion because its command is no longer waiting; copying resumes"
             );
         }
         sleep(LAPSE_TICK).await;

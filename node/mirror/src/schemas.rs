@@ -1,8 +1,9 @@
-//! The task by which the active controller copies the source's schema registry.
+//! The task in which the active controller copies the source's schema registry.
 //!
-//! It runs beside [`syncing`](crate::syncing), so that a slow registry holds up no offsets. A registry has no call that says what has
-//! changed, and reading one whole takes five calls for each subject. So each round makes only two calls, which find new subjects
-//! and the next id. Everything is read when they find something, before a promotion, and now and then for settings and deletions.
+//! The task is separate from [`syncing`](crate::syncing), so that a slow registry does not delay group offsets.
+//! A registry has no call that lists changes, and a full read takes five calls for each subject. So each round
+//! makes only two calls, which detect new subjects and the next schema id. A full copy runs when those calls
+//! find something, before a promotion, and periodically to pick up settings and deletions.
 
 use crate::source::request_timeout;
 use crate::{Mirrors, Running};
@@ -19,57 +20,62 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// A registry that shows nothing new is read whole after so many intervals, or later if it is large: reading then takes one part
-/// in [`REST_PER_READING`] of the time.
+/// The minimum number of sync intervals between two full copies of a registry that shows no changes. For a
+/// large registry the pause is longer: [`PAUSE_TO_COPY_RATIO`] times the duration of the last copy, up to
+/// `COPY_PAUSE_MAX`.
 const IDLE_ROUNDS_MIN: u32 = 6;
 const REST_PER_READING: u32 = 100;
 const REST_MAX: Duration = Duration::from_secs(3600);
 
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// The most subjects that `status` names.
+/// The maximum number of conflicting subjects that the mirror's status lists individually.
 const NOTES_MAX: usize = 100;
 
-/// What a registry will answer.
+/// The boxed future of a call to a schema registry.
 pub type RegistryAnswer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Calls this cluster's registry with the rights of a node. Takes method, target and body, and returns HTTP status and body.
+/// A function that calls this cluster's schema registry with a node's permissions. It takes the HTTP method,
+/// request target and body, and returns the response's status and body.
 pub type OwnRegistry =
     Arc<dyn Fn(&'static str, String, String) -> RegistryAnswer<'static, (u16, Bytes)> + Send + Sync>;
 
-/// Makes the copier for the registry at an address, with the login and the trust of a client's settings. It connects when it is used.
+/// A function that creates the copier for the source registry at a URL, with the credentials and trusted
+/// certificates from Kafka client settings. The copier connects on first use.
 pub type OpenRegistry = fn(&str, &ConfigMap, OwnRegistry) -> Result<Box<dyn SchemaCopier>, String>;
 
-/// What a copy may change in this cluster's registry.
+/// The kinds of change that a schema copy may make in the target cluster's registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SchemaChanges {
-    /// Versions, deletions and settings.
+    /// Copy new versions, deletions and settings.
     All,
-    /// Only what is missing here. Applications have moved, and what they set or delete here stays so.
+    /// Add only the schemas that the target lacks. Applications have moved to the target, so their settings and
+    /// deletions there are preserved.
     Additions,
 }
 
-/// In what the registries differ after a copy.
+/// The differences that remain between the source and target registries after a copy.
 #[derive(Debug)]
 pub struct SchemaReport {
-    /// A sentence for each subject that cannot be copied.
+    /// One message for each subject that cannot be copied.
     pub conflicts: Vec<String>,
-    /// The subjects in which this cluster keeps versions, deletions or settings of its own.
+    /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
 }
 
-/// Copies one registry into this cluster's. An error is a sentence for the operator, and has no secret.
+/// Copies a source schema registry into this cluster's registry. Each error is a message for the operator, and
+/// contains no secret.
 pub trait SchemaCopier: Send {
-    /// Whether a quick look finds a subject or an id that the last copy has not seen.
+    /// Checks cheaply whether the source has a subject or schema id that the last copy did not see.
     fn has_news(&mut self) -> RegistryAnswer<'_, Result<bool, String>>;
 
-    /// Whether the source is known to be this cluster's own registry.
+    /// Whether the source registry is known to be this cluster's own registry.
     fn is_own(&self) -> RegistryAnswer<'_, bool>;
 
-    /// Reads the source whole, and makes our registry follow.
+    /// Reads the entire source registry, and updates the target registry to match, as far as `changes` allows.
     fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<SchemaReport, String>>;
 }
 
-/// What the task shares with commands.
+/// The state that a mirror's schema task shares with commands, and the notifier that wakes the task.
 #[derive(Default)]
 pub(crate) struct Shared {
     state: Mutex<State>,
@@ -78,9 +84,9 @@ pub(crate) struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// When the last whole copy began, and how long it took.
+    /// The start time and duration of the last full copy.
     copied: Option<(Instant, Duration)>,
-    /// A promotion waits for a whole copy that begins after this.
+    /// A promotion or comparison is waiting for a full copy that starts at or after this time.
     wanted_after: Option<Instant>,
     conflicts: Vec<String>,
     deviations: Vec<String>,
@@ -106,7 +112,8 @@ impl State {
 }
 
 impl Shared {
-    /// In what the registries differ, as of the last copy.
+    /// Returns findings for the differences between the registries as of the last copy, and for a current
+    /// failure to copy.
     fn findings(&self, mirror: &str) -> Vec<Finding> {
         let way_out = format!(
             "If the version's number is taken here, delete that version permanently with `highwater schema delete`, unless \
@@ -131,20 +138,22 @@ impl Shared {
 }
 
 impl Mirrors {
-    /// The mirror that copies the schemas for this one's topics: itself, or else another one of the same source.
+    /// Returns the mirror that copies the schemas for the topics of `run`: that mirror itself, or else another
+    /// mirror of the same source. `None` if none of them copies a registry.
     pub(crate) fn schema_copier(&self, run: &Running) -> Option<Arc<Running>> {
         let image = self.host.image();
         let names = std::iter::once(run.name.as_str()).chain(image.mirrors().siblings(&run.name));
         names.filter_map(|name| self.run_of(name)).find(|run| run.mirror.schemas_url.is_some())
     }
 
-    /// In what the registries differ, as far as that concerns this mirror.
+    /// Returns the schema findings of the mirror that copies the schemas for `run`.
     pub(crate) fn schema_findings(&self, run: &Running) -> Vec<Finding> {
         self.schema_copier(run).map(|copier| copier.schemas.findings(&copier.name)).unwrap_or_default()
     }
 }
 
-/// Waits until the registry was read whole after `time`, or has failed.
+/// Requests a full schema copy that starts after `time`, and waits for it. Returns early if copying fails or
+/// has ended, or if this node is no longer the active controller.
 pub(crate) async fn compare_since(mirrors: &Mirrors, run: &Running, time: Instant) {
     let has_failed = || run.schemas.state.lock().failure.is_some();
     let is_copied = || mirrors.host.is_active_controller() && is_still_copied(mirrors, run);
@@ -153,7 +162,8 @@ pub(crate) async fn compare_since(mirrors: &Mirrors, run: &Running, time: Instan
     }
 }
 
-/// The copy ends once all topics take writes here, also those of later waves whose mirrors copy no registry.
+/// Whether the mirror's schemas must still be copied. Copying ends once all topics are writable on the target,
+/// including those of later migration waves whose own mirrors copy no registry.
 fn is_still_copied(mirrors: &Mirrors, run: &Running) -> bool {
     let image = mirrors.host.image();
     let all = image.mirrors();
@@ -164,7 +174,9 @@ fn is_still_copied(mirrors: &Mirrors, run: &Running) -> bool {
     has_no_topic || has_copies(&run.name) || all.siblings(&run.name).any(relies_on_this)
 }
 
-/// What a promotion waits for until the schemas of all records that the source had at `time` are here. Asks the task for them.
+/// Asks the schema task for a full copy that starts after `time`, so that the target has the schemas of all
+/// records up to then. Returns the reason why a promotion must still wait, or `None` once that copy is complete
+/// or if the mirror copies no registry.
 pub(crate) fn hindrance(run: &Running, time: Instant) -> Option<String> {
     let mut state = run.schemas.state.lock();
     if run.mirror.schemas_url.is_none() || state.is_copied_after(time) {
@@ -181,7 +193,8 @@ pub(crate) fn hindrance(run: &Running, time: Instant) -> Option<String> {
 }
 
 impl Mirrors {
-    /// Whether the registry that a new mirror names answers, if it names one.
+    /// Checks that the source registry of a new mirror responds and is not this cluster's own registry.
+    /// Succeeds if the mirror names no registry.
     pub(crate) async fn check_registry(&self, mirror: &Mirror) -> Result<(), String> {
         let Some(url) = &mirror.schemas_url else { return Ok(()) };
         if url.contains('@') {
@@ -216,15 +229,16 @@ pub(crate) async fn run(mirrors: Arc<Mirrors>, run: Arc<Running>) {
             let failure = round(&mirrors, &run, url, &mut copier).await.err();
             let mut state = run.schemas.state.lock();
             if let (None, Some(why)) = (&state.failure, &failure) {
-                tracing::warn!(mirror = run.name, "schemas cannot be copied, which is tried again: {why}");
+                tracing::warn!(mirror = run.name, "failed to copy schemas, will retry: {why}");
             }
             state.failure = failure;
         } else {
-            // Another node changes our registry meanwhile, so what this one remembers of it is void.
+            // Another node updates the target registry in the meantime, so this node's cached state would be
+            // stale.
             copier = None;
             *run.schemas.state.lock() = State::default();
         }
-        // The next round begins either way.
+        // The next round starts after a notification or after the interval.
         let _ = timeout(interval, run.schemas.bell.notified()).await;
     }
 }
@@ -236,7 +250,8 @@ async fn round(
     copier: &mut Option<Box<dyn SchemaCopier>>,
 ) -> Result<(), String> {
     let Some(changes) = allowed_changes(mirrors, run) else { return Ok(()) };
-    // Settings that are refused for the source's brokers, such as the name of a file, are refused here too.
+    // Settings that are rejected for the source's brokers, such as a file name, are also rejected for its
+    // registry.
     run.source().map_err(|error| error.to_string())?;
     let copier = match copier {
         Some(copier) => copier,
@@ -263,7 +278,8 @@ async fn round(
     Ok(())
 }
 
-/// `None` while the mirror is paused, and once the copy has ended.
+/// Returns the changes that the next copy may make. Returns `None` while the mirror is paused and no command
+/// has requested a copy, and once copying has ended.
 fn allowed_changes(mirrors: &Mirrors, run: &Running) -> Option<SchemaChanges> {
     let image = mirrors.host.image();
     let is_paused = image.mirrors().get(&run.name)?.is_paused;

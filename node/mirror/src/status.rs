@@ -1,4 +1,4 @@
-//! The active controller puts a mirror's status together from the metadata and the leaders' reports.
+//! Builds a mirror's status on the active controller, from the metadata and the partition leaders' reports.
 
 use crate::Mirrors;
 use highwater_core::ids::TopicPartition;
@@ -12,11 +12,13 @@ use highwater_mirror::status::{Details, MirrorStatus, PartitionStatus, Reports, 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long leaders are waited for: somebody may look at a screen.
+/// How long the controller waits for the leaders' reports. The timeout is short because an operator may be
+/// waiting for the status.
 const REPORT_TIME_MAX: Duration = Duration::from_millis(1500);
 
 impl Mirrors {
-    /// The mirrors as they were at their last round, for the metrics. Empty unless this node is the active controller.
+    /// Returns each mirror's status as of its last sync round, for the metrics. Empty unless this node is the
+    /// active controller.
     pub fn last_statuses(&self) -> Vec<MirrorStatus> {
         if !self.host.is_active_controller() {
             return Vec::new();
@@ -29,7 +31,8 @@ impl Mirrors {
         running.iter().filter_map(status).collect()
     }
 
-    /// Asks the leaders of a mirror's partitions.
+    /// Collects copy progress reports from the leaders of the mirror's partitions that are not writable yet.
+    /// Omits the partitions of a leader that does not reply in time.
     pub(crate) async fn reports(self: &Arc<Self>, name: &str) -> Reports {
         let image = self.host.image();
         let mut leaders = SortedSet::new();
@@ -42,7 +45,8 @@ impl Mirrors {
         for reply in self.ask_all(questions, REPORT_TIME_MAX).await {
             let Some(Reply::Report(of_leader)) = reply else { continue };
             for report in of_leader {
-                // A broker may not know yet that another one leads.
+                // Prefer the newest leader epoch, because a former leader may not know yet that it was
+                // replaced.
                 if reports.get(&report.partition).is_none_or(|other| other.leader_epoch < report.leader_epoch)
                 {
                     reports.insert(report.partition, report);

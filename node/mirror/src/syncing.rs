@@ -1,5 +1,8 @@
-//! The rounds in which the active controller compares both clusters, and copies all but records: topics, settings, ACLs, quotas and
-//! the offsets of groups. A task runs them one after the other, and commands that need a verdict run one of their own.
+//! The sync rounds in which the active controller compares source and target, and copies topics, settings,
+//! ACLs, quotas and group offsets. Records and schemas are copied by other tasks.
+//!
+//! One task for each mirror runs rounds periodically, and a command that needs current findings runs an
+//! additional round.
 
 use crate::promoting::Attempts;
 use crate::writers::Writers;
@@ -20,27 +23,29 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// After a round that has left something to do, the next one comes so soon, a few times.
+/// The shortened delay after a sync round that left work pending or failed transiently. It applies to at most
+/// `FAST_RETRIES_MAX` consecutive rounds.
 const HASTY_PAUSE: Duration = Duration::from_millis(300);
 const HASTY_ROUNDS_MAX: u32 = 10;
 
-/// What the task shares with commands.
+/// The state that a mirror's sync task shares with commands and with the task that expires promotions.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) seen: Mutex<Seen>,
-    /// Held from reading the source until that is written here, so that older offsets never overtake newer ones.
+    /// The state that carries over between sync rounds. The lock is held from reading the source until the
+    /// result is written to the target, so that older offsets never overwrite newer ones.
     pub(crate) turn: tokio::sync::Mutex<Memory>,
     pub(crate) attempts: Mutex<Attempts>,
     pub(crate) lapse_bell: Notify,
     bell: Notify,
 }
 
-/// What the last round has found.
+/// The results of a mirror's most recent sync round, from which its status is built.
 #[derive(Clone, Default)]
 pub(crate) struct Seen {
     pub(crate) synced_at: Option<Timestamp>,
     pub(crate) trouble: Option<Failure>,
-    /// `None` until a round has compared everything.
+    /// The differences between source and target. `None` until a round has compared everything.
     pub(crate) findings: Option<Arc<[Finding]>>,
     pub(crate) copied_groups: Vec<String>,
     pub(crate) active_groups: Vec<String>,
@@ -50,32 +55,34 @@ pub(crate) struct Seen {
     pub(crate) reports: Arc<Reports>,
 }
 
-/// What one round hands to the next.
+/// The state that one sync round passes to the next.
 #[derive(Default)]
 pub(crate) struct Memory {
     listing: Option<Listing>,
-    /// The place of the topic whose settings are read again next.
+    /// The index in the catalog of the next topic whose settings a round re-reads from the source.
     next_topic: usize,
-    /// When the ends of promoted topics were last read.
+    /// When the source's end offsets of the promoted and failed-over topics were last read.
     writers_at: Option<Instant>,
     pub(crate) movements: Movements,
 }
 
-/// The source's catalog, and in what this cluster differed from it then.
+/// The source catalog that was read last, with the time of the read and the differences from the target at that
+/// time.
 struct Listing {
     catalog: Catalog,
     at: Instant,
     findings: Vec<Finding>,
 }
 
-/// How much a round reads.
+/// The kind of a sync round, which determines how much it reads from the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Round<'a> {
-    /// The offsets of groups, and of the rest as much as an idle mirror may cost.
+    /// A periodic round. It always reads the group offsets, but reads the rest only when due, to limit the cost
+    /// of an idle mirror.
     Regular,
-    /// Everything, also while the mirror is paused.
+    /// A round that reads everything, even while the mirror is paused.
     Complete,
-    /// Everything, right before these topics are promoted.
+    /// A round that reads everything, immediately before the given topics are promoted.
     Last(&'a [String]),
 }
 
@@ -109,7 +116,8 @@ pub(crate) async fn run(mirrors: Arc<Mirrors>, run: Arc<Running>) {
     }
 }
 
-/// One round. Returns what differs, but for schemas and for records that came after a promotion.
+/// Runs one sync round, and records and logs its failure or recovery. Returns the differences between source
+/// and target, except for schemas and for records that reached the source after a promotion.
 pub(crate) async fn round(
     mirrors: &Arc<Mirrors>,
     run: &Running,
@@ -119,7 +127,7 @@ pub(crate) async fn round(
     let compared = compare(mirrors, run, &mut memory, round).await;
     let image = mirrors.host.image();
     let members = plan::members(&image, &run.name);
-    // After a failover of everything, the source is not expected back.
+    // After all topics have failed over, the source is not expected to return, so its failure is not logged.
     let is_left =
         !members.is_empty() && members.iter().all(|(_, it)| matches!(it.phase, MirrorPhase::FailedOver(_)));
     let (compared, failure) = match compared {
@@ -134,17 +142,18 @@ pub(crate) async fn round(
             if is_first && !is_left {
                 tracing::warn!(
                     mirror,
-                    "topics, settings and offsets cannot be copied, which is tried again: {why}"
+                    "failed to copy topics, settings and offsets, will retry: {why}"
                 );
             }
         }
-        None if seen.trouble.take().is_some() => tracing::info!(mirror, "the source is copied again"),
+        None if seen.trouble.take().is_some() => tracing::info!(mirror, "copying from the source has recovered"),
         None => {}
     }
     compared
 }
 
-/// Returns the findings, and why a part of the source could not be read.
+/// Compares source and target, and copies what differs. Returns the findings and, if a part of the source could
+/// not be read, the reason.
 async fn compare(
     mirrors: &Arc<Mirrors>,
     run: &Running,
@@ -169,10 +178,11 @@ async fn compare(
     let mut findings = match read.await {
         Ok(findings) if !rests => findings,
         read => {
-            // The copied offsets must not expire meanwhile. If a coordinator does not answer, the next round asks again.
+            // Query the coordinators anyway, so that the copied offsets do not expire. If a coordinator does
+            // not reply, the next round retries.
             let held = groups::held(mirrors, &run.name).await;
             let mut seen = run.syncing.seen.lock();
-            // A controller that has never read the source does not know which groups still work there.
+            // A controller that has never read the source does not know which groups are still active there.
             if let (None, Ok(held), Ok((_, selection))) = (&seen.findings, held, run.source()) {
                 seen.unsettled_groups =
                     groups::following(&held, selection).map(|group| group.id.clone()).collect();
@@ -190,7 +200,7 @@ async fn compare(
 
     let mut seen = run.syncing.seen.lock();
     let before = seen.findings.replace(findings.as_slice().into()).unwrap_or_default();
-    // The text of a finding may have offsets in it, which change with each round.
+    // Do not compare the texts, which may contain offsets that change with each round.
     let is_new = |finding: &&Finding| {
         !before.iter().any(|it| (it.verdict, &it.topics) == (finding.verdict, &finding.topics))
     };
@@ -234,13 +244,15 @@ async fn look_for_writers(
     Ok(())
 }
 
-/// The topics that the mirror copies already. They go on, whatever its patterns say by now.
+/// Returns the names of the topics that the mirror is already copying. They continue to be copied even if the
+/// mirror's patterns no longer match them.
 pub(crate) fn copies(image: &MetadataImage, name: &str) -> SortedSet<String> {
     let members = plan::members(image, name).into_iter().filter(|(_, copy)| !copy.phase.is_own());
     members.map(|(topic, _)| topic.name.to_string()).collect()
 }
 
-/// Reads the source's catalog if that is due, and makes this cluster follow. Returns what differs from the last catalog.
+/// Reads the source's catalog if a read is due, and applies it to the target. Returns the differences between
+/// the target and the last catalog that was read.
 async fn follow_catalog(
     mirrors: &Arc<Mirrors>,
     run: &Running,
@@ -253,7 +265,8 @@ async fn follow_catalog(
         Some(last) if last.at.elapsed() < last.catalog.rest() => return Ok(last.findings.clone()),
         Some(last) => {
             let mut reread = last.catalog.topics_to_reread(&mut memory.next_topic, last.at.elapsed());
-            // A topic that is about to be created here gets the settings that it has now.
+            // Re-read the settings of topics that are about to be created on the target, so that they start
+            // with current values.
             let image = mirrors.host.image();
             reread.extend(
                 last.catalog
@@ -272,7 +285,8 @@ async fn follow_catalog(
     Ok(findings)
 }
 
-/// Commits batches until the catalog asks for no more. Returns what still differs.
+/// Commits batches of metadata records until the target matches `catalog` as far as it can. Returns the
+/// remaining differences.
 pub(crate) async fn follow(
     mirrors: &Arc<Mirrors>,
     name: &str,
@@ -286,7 +300,8 @@ pub(crate) async fn follow(
             .await
             .map_err(interrupted)?;
     }
-    // The controller does nothing else while it plans, so it is spared a catalog that asks for nothing.
+    // Planning inside a commit blocks the controller, so first check outside it whether the catalog requires
+    // any change.
     let (records, findings) = mirrors.plan_following(&mirrors.host.image(), name, catalog);
     if records.is_empty() {
         return Ok(findings);
@@ -310,7 +325,7 @@ impl Mirrors {
         name: &str,
         catalog: &Catalog,
     ) -> (Vec<Record>, Vec<Finding>) {
-        // A topic that is created now must not get a default of before.
+        // Update the defaults first, so that a new topic is not created with an outdated default.
         let defaults = plan::keep_defaults(image, self.context(), name);
         if !defaults.is_empty() {
             return (defaults, Vec::new());

@@ -1,4 +1,5 @@
-//! Finds records that the source has behind the offsets at which producers were let in here.
+//! Detects records that producers wrote to the source after a promotion or failover, beyond the offsets at
+//! which the target became writable.
 
 use crate::source::{NoEnds, Source};
 use highwater_core::ids::{Offset, TopicId};
@@ -9,16 +10,20 @@ use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::plan;
 use highwater_mirror::selection::Selection;
 
+/// The records that a mirror's source received after their topics became writable on the target. These records
+/// are not copied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Writers {
-    /// How many such offsets each topic has, if it has any.
+    /// For each topic with late writes, the number of offsets that the source has beyond the end of the copy.
     grown: SortedMap<TopicId, i64>,
-    /// The topics that may have such offsets, but whose ends the source does not tell.
+    /// A finding for each topic that may have late writes, but whose end offsets could not be read from the
+    /// source.
     unread: Vec<Finding>,
 }
 
 impl Writers {
-    /// Asks the source. A topic whose ends it does not tell keeps the count that it had `before`.
+    /// Reads the source's end offsets of the mirror's writable topics, and counts the late writes. A topic
+    /// whose end offsets cannot be read retains its count from `previous`.
     pub(crate) async fn read(
         (source, selection): (&Source, &Selection),
         image: &MetadataImage,
@@ -47,11 +52,11 @@ impl Writers {
                 continue;
             };
             let then = |place: usize| match &copy.phase {
-                // A forgotten producer has created the topic again.
+                // The source topic has a new id: a producer that was not migrated has recreated it.
                 _ if now.id != copy.source_id && copy.source_id != TopicId::ZERO => Some(Offset::ZERO),
                 MirrorPhase::Promoted(ends) => Some(ends.get(place).copied().unwrap_or(Offset::ZERO)),
                 MirrorPhase::FailedOver(ends) => ends.get(place).copied().unwrap_or(Some(Offset::ZERO)),
-                _ => unreachable!("the topic takes writes"),
+                _ => unreachable!("only writable topics were retained"),
             };
             let gains = now
                 .partitions

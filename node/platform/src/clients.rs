@@ -1,7 +1,8 @@
-//! Lets a broker serve clients on real sockets.
+//! Starts a broker and serves its clients on real sockets.
 //!
-//! The server is generic over its stream, and the compiler makes its machine code in the crate that names the stream, with
-//! that crate's optimisation. These functions name the streams here, because the crate of `highwater serve` is not optimised.
+//! The server is generic over its stream type, so it is compiled in the crate that names that type, at that
+//! crate's optimisation level. These functions name the stream types here because release builds optimise this
+//! crate for speed, and the crate of `highwater serve` for size.
 
 use crate::keys::{Certified, TlsListen};
 use crate::{SendfileListen, Visitors};
@@ -29,7 +30,7 @@ pub fn start_broker(
     Broker::start_with::<SendfileListen>(Runtime::real(), setup, platform, outside, Vec::new())
 }
 
-/// Lets clients in on a listener: with TLS if it has a certificate, and otherwise with `sendfile`.
+/// Starts serving clients on a listener: with TLS if `tls` is set, and otherwise as plain TCP with `sendfile`.
 pub fn serve_clients(
     broker: &mut Broker,
     name: &str,
@@ -43,7 +44,7 @@ pub fn serve_clients(
     }
 }
 
-/// Lets in the nodes' own clients, which come to the listener for nodes.
+/// Starts serving the nodes' internal Kafka clients, which connect through the peer listener.
 pub fn serve_visitors(broker: &mut Broker, visitors: Visitors) {
     broker.also_serve(PEER_LISTENER, visitors);
 }

@@ -1,20 +1,22 @@
-//! Threads for TLS and logins between nodes.
+//! Dedicated threads for TLS handshakes and authentication between nodes.
 //!
-//! Signatures, certificates and password hashes take milliseconds each, and any caller of the peer listener can ask for them. On the
-//! control runtime they would delay heartbeats, and on the other one they would wait behind a disk.
+//! Signatures, certificate checks and password hashes take milliseconds each, and any connection to the peer
+//! listener can trigger them. On the control runtime they would delay heartbeats, and on the node's other
+//! runtime they would wait for disk I/O.
 
 use std::io;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// One thread with a runtime of its own. It ends when this is dropped.
+/// A thread that runs handshakes on its own runtime. Dropping this value stops the thread.
 #[derive(Debug)]
 pub(crate) struct HandshakeThread {
     pub(crate) runtime: Handle,
     _running: oneshot::Sender<()>,
 }
 
-/// The node's own calls have a thread apart, so that they do not queue behind strangers.
+/// The threads for incoming and outgoing peer handshakes. They are separate so that this node's outgoing
+/// handshakes do not queue after those of unauthenticated connections.
 #[derive(Debug)]
 pub(crate) struct Handshakes {
     pub(crate) incoming: HandshakeThread,
@@ -32,7 +34,8 @@ impl Handshakes {
 
 impl HandshakeThread {
     fn start(name: &str) -> io::Result<Self> {
-        // No driver for IO: a socket stays with the runtime that made it, which wakes the task here.
+        // This runtime needs no I/O driver: a socket stays registered with the runtime that created it, and
+        // that runtime wakes the task on this thread.
         let runtime = Builder::new_current_thread().enable_time().build()?;
         let handle = runtime.handle().clone();
         let (running, dropped) = oneshot::channel();

@@ -1,13 +1,16 @@
-//! The node's own clients: they reach every broker at the port where nodes reach each other.
+//! Connects a node's internal Kafka clients, such as those of the web UI and of the group lag metrics, to
+//! brokers through their peer listeners.
 //!
-//! ```text
-//!  page, lag of groups ─▶ InnerDial ─PREFACE─▶ the peer listener of a node ─▶ Junction ─▶ Visitors ─▶ its server for clients
-//!                                                     another node ─hello─▶    └──────▶ the transport
-//! ```
+//! 1. `InternalDial` connects to a node's peer listener and sends `PREFACE`. The peer transport connects to the
+//!    same port, but sends a hello.
+//! 2. `PeerDemultiplexer` reads the first bytes of each connection. It passes a client to
+//!    `InternalClientListener`, and any other connection to the peer transport.
+//! 3. The broker's server for clients accepts from `InternalClientListener`.
 //!
-//! They speak Kafka's protocol as every client does. But what `advertised.listeners` tells clients may be good for another
-//! network only, such as `localhost` outside of a container. The peer listener is known to work: without it there would be
-//! no cluster. Its name among listeners is [`PEER_LISTENER`], so the metadata send such a client from one peer port to the next.
+//! Internal clients use the Kafka protocol like any other client. But the addresses in `advertised.listeners`
+//! may be reachable only from another network, such as `localhost` outside a container. The peer listener is
+//! known to be reachable, because the cluster could not form otherwise. Its listener name is [`PEER_LISTENER`],
+//! so Metadata responses direct an internal client to the peer ports of the other brokers.
 
 use crate::Keys;
 use crate::node_login::{self, NodeLogin};
@@ -36,30 +39,36 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// What a client says first at a peer listener, which says it back. No hello of a node begins so, and no request of Kafka's.
+/// The first bytes that an internal client sends to a peer listener, which echoes them. No peer hello and no
+/// Kafka request starts with these bytes.
 const PREFACE: [u8; 4] = *b"KFK1";
 
-/// How long a new connection may be silent: as long as a node waits for the answer to its hello.
+/// How long the peer listener waits for the first byte of a new connection. Equals the time for which a node
+/// waits for the reply to its hello.
 const FIRST_BYTE_MAX: Duration = Duration::from_secs(2);
 
-/// How long it may then take to say what it is. The transport decides about those that take longer.
+/// How long the peer listener waits for the authentication magic or the client preface on a new connection. A
+/// slower connection is passed to the peer transport, unless authentication is required and missing.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// How long another address of a broker is tried.
+/// The timeout for connecting to one of a broker's client listeners, when its peer listener does not accept
+/// internal clients.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// The first byte of a handshake of TLS.
+/// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 type Arrived = (Socket, SocketAddr);
 
-/// The peer listener for the transport: clients are sent on to [`Visitors`].
+/// Accepts connections on the peer port, completes TLS and authentication, and routes each connection: internal
+/// clients to [`InternalClientListener`], and all others to the peer transport.
 #[derive(Debug)]
 pub(crate) struct Junction {
     listener: TcpListen,
-    /// Bounds the connections in `sorting`.
+    /// Limits the number of connections in `routing_tasks`.
     lobby: Arc<Lobby>,
-    /// Each answers with the connection if it is the transport's.
+    /// One task for each connection that is not routed yet. A task returns the socket if the connection is for
+    /// the peer transport.
     sorting: JoinSet<(SocketAddr, io::Result<Option<Socket>>)>,
     keys: Arc<Keys>,
     refusals: Notices<String>,
@@ -67,14 +76,15 @@ pub(crate) struct Junction {
     visitors: mpsc::Sender<Arrived>,
 }
 
-/// The clients that come to the peer listener, as a listener of their own.
+/// A listener that yields the connections of internal Kafka clients that arrived on the peer port.
 #[derive(Debug)]
 pub struct Visitors {
     arrived: mpsc::Receiver<Arrived>,
     door: PeerListener,
 }
 
-/// Where the clients go that come to this door, and what hears of them.
+/// Creates the channel that carries internal clients' connections from `peer_listener` to the broker. Returns
+/// the sender, and the listener that receives from it.
 pub(crate) fn visitors(door: PeerListener, waiting_max: usize) -> (mpsc::Sender<Arrived>, Visitors) {
     let (visitors, arrived) = mpsc::channel(waiting_max);
     (visitors, Visitors { arrived, door })
@@ -142,7 +152,8 @@ impl Listen for Junction {
     }
 }
 
-/// Completes TLS if the other side begins it. Nobody gets past without, where it is required.
+/// Completes the TLS handshake if the remote side starts one. Rejects a plaintext connection if TLS is
+/// required.
 async fn secure(keys: &Keys, stream: TcpStream) -> io::Result<Socket> {
     let mut first = [0];
     let refuse = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidData, why));
@@ -165,7 +176,8 @@ async fn secure(keys: &Keys, stream: TcpStream) -> io::Result<Socket> {
     }
 }
 
-/// Lets the other side log in if it wants to. Nobody gets past without, where it is required.
+/// Authenticates the remote side if it starts the authentication exchange. Rejects a connection that does not
+/// if authentication is required.
 async fn log_in(keys: &Keys, stream: &mut Socket) -> io::Result<()> {
     let is_required = keys.login.as_ref().is_some_and(|login| login.demand == Demand::Required);
     match timeout(SILENCE_MAX, stream.begins_with(node_login::MAGIC)).await {
@@ -181,7 +193,8 @@ async fn log_in(keys: &Keys, stream: &mut Socket) -> io::Result<()> {
     }
 }
 
-/// Sends a client on; gives back whoever is none.
+/// Completes TLS and authentication on a new connection, and forwards an internal client to `client_sender`.
+/// Returns the socket if the connection is not from an internal client.
 async fn sort(
     keys: &Keys,
     stream: TcpStream,
@@ -193,13 +206,13 @@ async fn sort(
     if !matches!(timeout(SILENCE_MAX, stream.begins_with(PREFACE)).await, Ok(Ok(true))) {
         return Ok(Some(stream));
     }
-    // It is there, and the buffer of a new connection has room for the answer.
+    // The preface has already arrived, and the send buffer of a new connection has space for the echo.
     let met = async {
         stream.read_exact(&mut [0; PREFACE.len()]).await?;
         stream.write_all(&PREFACE).await
     };
     if matches!(timeout(SILENCE_MAX, met).await, Ok(Ok(()))) {
-        // With too many before it, it is closed, and comes again.
+        // If the queue is full, the connection closes and the client reconnects.
         let _ = visitors.try_send((stream, address));
     }
     Ok(None)
@@ -220,7 +233,7 @@ impl Listen for Visitors {
     }
 }
 
-/// Connects a node's transport to the others.
+/// Dials other nodes for the peer transport, with TLS and authentication as configured.
 #[derive(Debug)]
 pub(crate) struct NodeDial(pub(crate) Arc<Keys>);
 
@@ -232,7 +245,8 @@ impl Dial for NodeDial {
             self.0.call_node(protocol, Some(host), TcpDial::default().dial(host, port).await?).await
         };
         let called = call(self.0.protocol_of_calls()).await;
-        // A controller that is also a broker demands all that this node does, so that is tried first.
+        // A controller that is also a broker has the same security requirements as this node, so the weaker
+        // protocol is only the fallback.
         if let Err(error) = &called
             && let Some((controllers, protocol)) = &self.0.weaker_controllers
             && controllers.iter().any(|at| at.host == host && at.port == port)
@@ -244,28 +258,29 @@ impl Dial for NodeDial {
     }
 }
 
-/// Connects a node's own client to the brokers of its cluster.
+/// Dials the brokers of the local cluster for a node's internal Kafka client, through their peer listeners.
 #[derive(Clone, Debug)]
 pub struct InnerDial {
     view: Arc<View>,
-    /// The node's own peer listener. What others are told may not lead back here.
+    /// The local address of this node's peer listener. The advertised address may not be reachable from this
+    /// machine.
     here: SocketAddr,
     keys: Arc<Keys>,
     person: Option<Person>,
 }
 
 impl InnerDial {
-    /// For the clients of a node whose peer listener is at `peer_port`.
+    /// Creates a dialer for the internal clients of the node whose peer listener is bound to `peer_port`.
     pub const fn new(view: Arc<View>, peer_port: SocketAddr, keys: Arc<Keys>) -> Self {
         Self { view, keys, here: reachable(peer_port), person: None }
     }
 
-    /// The same with the permissions of this person, if one is given.
+    /// Makes the connections act with the permissions of `ui_user`. With `None`, they have all permissions.
     pub fn on_behalf_of(self, person: Option<Person>) -> Self {
         Self { person, ..self }
     }
 
-    /// Connects to a peer listener as a client.
+    /// Connects to a peer listener and exchanges the preface that identifies an internal client.
     async fn meet(&self, host: &str, port: u16) -> io::Result<Socket> {
         let is_here = host.parse() == Ok(self.here.ip()) && port == self.here.port();
         let mut stream = self
@@ -285,7 +300,7 @@ impl InnerDial {
         }
     }
 
-    /// The broker to ask first: this one.
+    /// Returns the bootstrap address for an internal client: this node's own peer listener.
     pub const fn bootstrap(&self) -> SocketAddr {
         self.here
     }
@@ -303,7 +318,8 @@ impl Dial for InnerDial {
     }
 }
 
-/// Names the person on a new connection. A broker that does not understand would serve it with all permissions.
+/// Identifies the web UI user to the broker on a new connection. Fails if the user is subject to ACLs and the
+/// broker does not confirm, because an older broker would serve the connection with all permissions.
 async fn introduce(person: &Person, stream: &mut Socket) -> io::Result<()> {
     const ANSWER_BYTES_MAX: usize = 4096;
     stream.write_all(&person.introduction()).await?;
@@ -338,7 +354,8 @@ impl InnerDial {
             Err(error)
                 if is_turned_away(&error) && self.keys.peers.is_none() && self.keys.login.is_none() =>
             {
-                // A release without this listener for clients: one of those that clients are told of may do.
+                // The broker may run a release whose peer listener does not serve clients. Try its advertised
+                // client listeners.
                 for at in others {
                     let dialed = timeout(CONNECT_MAX, TcpDial::default().dial(&at.host, at.port)).await;
                     if let Ok(Ok(stream)) = dialed {
@@ -352,14 +369,14 @@ impl InnerDial {
     }
 }
 
-/// Which broker has this address on any of its listeners, and where it is on all of them.
+/// Returns the id and all endpoints of the broker that advertises `host:port` on any of its listeners.
 fn broker_at(image: &MetadataImage, host: &str, port: u16) -> Option<(BrokerId, Vec<Endpoint>)> {
     let is_there = |at: &Endpoint| at.host == host && at.port == port;
     let (id, broker) = image.brokers().find(|(_, broker)| broker.endpoints.iter().any(is_there))?;
     Some((id, broker.endpoints.clone()))
 }
 
-/// Whether somebody was there and closed the connection.
+/// Whether `error` means that the remote side accepted the connection and then closed it.
 fn is_turned_away(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -367,7 +384,8 @@ fn is_turned_away(error: &io::Error) -> bool {
     )
 }
 
-/// Where this machine reaches a listener of its own.
+/// Returns the address at which this machine can connect to its own listener: a wildcard IP address becomes the
+/// loopback address.
 const fn reachable(at: SocketAddr) -> SocketAddr {
     let ip = match at.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),

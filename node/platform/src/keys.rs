@@ -1,4 +1,5 @@
-//! A node's certificates, account and OAuth keys: read at the start, and again when they change.
+//! A node's TLS certificates, peer account and OAuth keys. They are loaded at startup, and certificates and
+//! OAuth keys are reloaded when they change.
 
 use crate::handshakes::Handshakes;
 use crate::node_login::NodeLogin;
@@ -18,17 +19,17 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// How often the files are compared.
+/// How often the node checks its certificates and OAuth keys for changes.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// TLS for one purpose.
+/// The reloadable TLS configuration of one listener or port.
 #[derive(Debug)]
 pub struct Certified {
-    /// What lines of the log call it.
+    /// The name of the listener or port in log messages, such as "the admin port".
     title: String,
-    /// The listener whose settings it follows.
+    /// The name of the listener whose `ssl.*` settings apply.
     listener: String,
-    /// The certificate and the trusted authorities, as they were last read.
+    /// The most recently loaded certificate and trusted certificate authorities.
     pub tls: Renewable,
 }
 
@@ -39,7 +40,7 @@ impl Certified {
         Ok(Arc::new(Self { title: title.to_owned(), listener: listener.to_owned(), tls }))
     }
 
-    /// Warns if those who connect to this host will probably refuse the certificate.
+    /// Logs a warning if clients that connect to `host` will probably reject the certificate.
     pub fn check_host(&self, host: &str) {
         if let Some(doubt) = self.tls.current().doubt(host) {
             tracing::warn!("{}: connections may fail: {doubt}", self.title);
@@ -53,30 +54,34 @@ impl Certified {
     }
 }
 
-/// See the [module](self).
+/// A node's TLS configurations for all its ports, its credentials for authentication between nodes, and its
+/// OAuth keys.
 #[derive(Debug, Default)]
 pub struct Keys {
-    /// The listeners for clients that have TLS, by name.
+    /// The TLS configuration of each client listener that uses TLS, by listener name.
     pub listeners: SortedMap<String, Arc<Certified>>,
-    /// TLS between nodes, and how strictly it is demanded.
+    /// How strictly the node requires TLS between nodes, and the TLS configuration for it. `None` if peer TLS
+    /// is off.
     pub peers: Option<(Demand, Arc<Certified>)>,
-    /// Logins between nodes.
+    /// The authenticator for connections between nodes, or `None` if peer authentication is off.
     pub(crate) login: Option<NodeLogin>,
-    /// Where TLS and logins between nodes run, if there are any.
+    /// The threads that run TLS handshakes and authentication between nodes, or `None` if both are off.
     pub(crate) handshakes: Option<Handshakes>,
-    /// The controllers of the settings, if their listener asks for less than this node does, and what it asks for.
+    /// The addresses of the configured controllers and the security protocol of their listener. Set only if
+    /// that protocol is weaker than what this node requires of peers.
     pub(crate) weaker_controllers: Option<(Vec<HostPort>, SecurityProtocol)>,
-    /// TLS of the admin port.
+    /// The TLS configuration of the admin port, if it uses TLS.
     pub admin: Option<Arc<Certified>>,
-    /// TLS of the schema registry's port.
+    /// The TLS configuration of the schema registry's port, if it uses TLS.
     pub schemas: Option<Arc<Certified>>,
-    /// TLS of the HTTP port for records.
+    /// The TLS configuration of the HTTP port for records, if it uses TLS.
     pub http: Option<Arc<Certified>>,
     bearers: Vec<(String, Arc<Jwks>)>,
 }
 
 impl Keys {
-    /// Reads all that the settings name. `controllers` are those of the command line.
+    /// Loads all certificates, accounts and OAuth keys that `config` refers to. `controllers` are the initial
+    /// controllers from the command line.
     pub fn load(config: &NodeConfig, controllers: &[InitialController]) -> Result<Self, String> {
         let mut keys = Self::default();
         for name in config.listeners.iter().map(|listener| &listener.name) {
@@ -129,7 +134,7 @@ impl Keys {
         Ok(keys)
     }
 
-    /// The admin port's certificate, if it has one.
+    /// Loads the TLS configuration of the admin port. Returns `None` if the port does not use TLS.
     pub fn of_admin(config: &NodeConfig) -> Result<Option<Arc<Certified>>, String> {
         let has_tls = config.doors.row(&Port::Page).is_some_and(|door| door.has_tls);
         has_tls.then(|| Certified::load(config, "the admin port", ADMIN_LISTENER, Role::Listener)).transpose()
@@ -144,7 +149,7 @@ impl Keys {
             .chain(&self.http)
     }
 
-    /// When the first of the certificates expires, in seconds since 1970.
+    /// Returns the earliest expiry time among the certificates, in seconds since the Unix epoch.
     pub fn expiry(&self) -> Option<i64> {
         self.certified()
             .filter_map(|certified| certified.tls.current().certificate())
@@ -152,7 +157,8 @@ impl Keys {
             .min()
     }
 
-    /// Gives the node its keys, and follows files and settings for as long as it runs.
+    /// Passes the OAuth keys to `node`, and starts a thread that reloads changed certificates and keys for as
+    /// long as the node runs.
     pub fn follow(self: Arc<Self>, node: &Node) -> io::Result<()> {
         if let Some(login) = &self.login {
             *login.view.lock() = Arc::downgrade(node.view());
@@ -178,7 +184,8 @@ impl Keys {
         std::thread::Builder::new().name("hw-keys".to_owned()).spawn(renewing).map(drop)
     }
 
-    /// Returns what has failed, and logs what is new among it.
+    /// Reloads changed certificates and OAuth keys. Returns all errors, and logs those that are not in
+    /// `previous_errors`.
     fn renew(&self, view: &View, known: &[String]) -> Vec<String> {
         let (image, mut troubles) = (view.image(), Vec::new());
         for certified in self.certified() {
@@ -202,7 +209,7 @@ impl Keys {
         troubles
     }
 
-    /// What this node begins with when it calls another.
+    /// Returns the security protocol that this node tries first when it connects to another node.
     pub(crate) fn protocol_of_calls(&self) -> SecurityProtocol {
         SecurityProtocol {
             has_tls: self.peers.as_ref().is_some_and(|(demand, _)| *demand >= Demand::Preferred),
@@ -210,8 +217,8 @@ impl Keys {
         }
     }
 
-    /// Begins TLS and logs in on a connection to another node, as far as the protocol says. A node that calls itself names
-    /// no host.
+    /// Performs the TLS handshake and authenticates on an outgoing connection to another node, as `protocol`
+    /// requires. `host` is `None` when the node connects to itself.
     pub(crate) async fn call_node(
         self: &Arc<Self>,
         protocol: SecurityProtocol,
@@ -220,7 +227,7 @@ impl Keys {
     ) -> io::Result<Socket> {
         let Some(handshakes) = &self.handshakes else { return Ok(Socket::plain(stream)) };
         let (keys, host) = (self.clone(), host.map(str::to_owned));
-        // The set ends the task if the caller gives up.
+        // The `JoinSet` aborts the task if the caller drops this future.
         let mut task = JoinSet::new();
         let handshake = async move { keys.shake_hands(protocol, host.as_deref(), stream).await };
         task.spawn_on(handshake, &handshakes.outgoing.runtime);
@@ -248,7 +255,7 @@ impl Keys {
     }
 }
 
-/// A listener that speaks TLS if it has a certificate.
+/// A TCP listener that uses TLS if it has a TLS configuration.
 #[derive(Debug)]
 pub struct TlsListen(pub TcpListen, pub Option<Arc<Certified>>);
 

@@ -1,4 +1,5 @@
-//! What a real process lends the broker where the simulator lends its own: sockets and the store on sled.
+//! The production implementations of the broker's sockets and of its checkpoint store on sled. The simulator
+//! substitutes its own.
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.

@@ -1,17 +1,18 @@
-//! The way from a node to the source of a mirror.
+//! Creates the dialer with which a node connects to a mirror's source cluster.
 
 use highwater_broker::mirrors::SourceDial;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::jaas;
 use highwater_security::{CLIENT_SETTINGS, SecureDial};
 
-/// Connects as a client's settings say. They come from whoever may create a mirror, who must not make a node read its files.
+/// Creates a dialer for a mirror's source from Kafka client settings. Rejects settings that name a file,
+/// because a user who may create a mirror must not be able to make the node read its local files.
 pub fn open_source(settings: &ConfigMap) -> Result<SourceDial, String> {
     let is_file = |name: &str, value: &str| {
         let is_url = ["http://", "https://"].iter().any(|scheme| value.trim().starts_with(scheme));
         name.ends_with(".location") || (name.ends_with(".url") && !is_url)
     };
-    // The trust store of an OAuth provider is named among the options of the login module.
+    // The JAAS options of the login module can name the trust store of an OAuth provider.
     let mut options = ConfigMap::new();
     for (_, text) in settings.iter().filter(|(name, _)| name.ends_with("sasl.jaas.config")) {
         options.extend(jaas::options(text)?.into_iter().filter(|(name, value)| is_file(name, value)));
@@ -22,7 +23,8 @@ pub fn open_source(settings: &ConfigMap) -> Result<SourceDial, String> {
             "{name} names a file, and nodes take keys and certificates for a mirror only as PEM text"
         ));
     }
-    // A name with a listener's prefix would count, too. So only the names that were checked above get through.
+    // A setting with a listener prefix would also take effect, so retain only the known client settings, which
+    // were checked above.
     let mut settings = settings.clone();
     settings.retain(|name, _| CLIENT_SETTINGS.contains(&name.as_str()));
     SecureDial::of(&settings).map(SourceDial::new)

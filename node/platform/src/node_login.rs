@@ -1,4 +1,5 @@
-//! Logins between nodes. They come after TLS, if there is any, and before the hello.
+//! SCRAM authentication between nodes. It runs after the TLS handshake, if there is one, and before the peer
+//! hello.
 //!
 //! ```text
 //!  caller                                       node
@@ -8,9 +9,10 @@
 //!                                             ◀─ the node's own proof
 //! ```
 //!
-//! Each message is its length in two bytes and its text. In place of its message the node may send `e=` and why it refuses.
-//! SCRAM sends no password, and shows the caller that the node knows the password, too. A node checks its own account and
-//! the super users of PLAIN without any metadata, so that controllers can log in before there is a quorum.
+//! Each message consists of a two-byte length and text. Instead of its next message, the accepting node may
+//! send `e=` followed by the reason for a rejection. SCRAM sends no password, and proves to the caller that the
+//! accepting node also knows the password. A node verifies its own account and the super users of PLAIN without
+//! any metadata, so that controllers can authenticate before a quorum exists.
 
 use highwater_broker::config::{Demand, NodeAccount, NodeConfig};
 use highwater_broker::view::View;
@@ -30,35 +32,39 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-/// What a login begins with. No hello of a node begins so, and no request of Kafka's.
+/// The first bytes of a peer authentication exchange. No peer hello and no Kafka request starts with these
+/// bytes.
 pub(crate) const MAGIC: [u8; 4] = *b"HWL1";
 const REFUSAL: &str = "e=";
 const NO_LOGINS: &str = "highwater.peer.login is none on the node that is called";
 const MESSAGE_BYTES_MAX: usize = 2048;
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(2);
-/// How long a caller with a wrong password waits for the answer.
+/// How long the node waits before it tells a peer that its authentication failed.
 const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 
-/// Both sides of a node's logins.
+/// Authenticates this node to its peers, and verifies the peers that connect to this node.
 #[derive(Debug)]
 pub(crate) struct NodeLogin {
     pub(crate) demand: Demand,
     account: NodeAccount,
-    /// The users whose passwords the settings have.
+    /// The SCRAM credentials derived from passwords in the node's settings, keyed by hash function and user
+    /// name.
     credentials: Vec<((Hash, String), Credential)>,
     super_users: Vec<String>,
-    /// For the super users of SCRAM, once the node runs.
+    /// Gives access to the super users' SCRAM credentials in the metadata. Empty until the node runs.
     pub(crate) view: Mutex<Weak<View>>,
 }
 
 impl NodeLogin {
-    /// `None` if nodes do not log in.
+    /// Creates the authenticator from the node's settings. Returns `None` if authentication between nodes is
+    /// off.
     pub(crate) fn of(config: &NodeConfig) -> Option<Self> {
         let door = &config.doors.nodes;
         if door.login == Demand::None {
             return None;
         }
-        // Without an account, only this process can call its own port, as the page does.
+        // Without a configured account, only this process can authenticate to its own peer port, as the web UI
+        // does.
         let account = door.account.clone().unwrap_or_else(|| NodeAccount {
             user: format!("node-{}", config.node_id),
             password: random_text().as_str().into(),
@@ -74,7 +80,7 @@ impl NodeLogin {
                 passwords.push((user, password.as_str().into()));
             }
         }
-        // The last entry of a user counts.
+        // The last entry for a user takes precedence.
         passwords.push((&account.user, account.password.clone()));
         let mut credentials = Vec::new();
         for (user, password) in passwords {
@@ -86,7 +92,8 @@ impl NodeLogin {
         Some(Self { demand: door.login, account, credentials, super_users, view: Mutex::default() })
     }
 
-    /// Logs in to another node. The error is `Unsupported` if that one takes no logins.
+    /// Authenticates this node on an outgoing connection. Fails with `Unsupported` if the remote node has peer
+    /// authentication switched off.
     pub(crate) async fn call(&self, stream: &mut Socket) -> io::Result<()> {
         let NodeAccount { user, password, hash } = &self.account;
         let first = ClientFirst::new(user, false, random_text());
@@ -100,7 +107,8 @@ impl NodeLogin {
         if answer(stream, user).await? == expected { Ok(()) } else { Err(impostor()) }
     }
 
-    /// Lets a caller log in whose first bytes are [`MAGIC`]. The error says why it stays outside.
+    /// Authenticates an incoming connection whose first bytes are [`MAGIC`]. The error gives the reason for a
+    /// rejection. If `authenticator` is `None`, every attempt is rejected.
     pub(crate) async fn accept(login: Option<&Self>, stream: &mut Socket) -> io::Result<()> {
         let exchange = async {
             stream.read_exact(&mut [0; MAGIC.len()]).await?;
@@ -144,7 +152,7 @@ impl NodeLogin {
             }
         };
         sleep(REFUSAL_DELAY).await;
-        // The log must have the cause, also if the caller has not waited.
+        // Ignore a failure to send, so that the cause is logged even if the peer has already disconnected.
         let _ = send(stream, &format!("{REFUSAL}{told}")).await;
         Err(refused(format!(
             "authentication failed for user {}: {cause}; nodes need the same account, or accounts of super users",
@@ -162,13 +170,13 @@ impl NodeLogin {
     }
 }
 
-/// An error that trying again does not mend.
+/// Creates an `InvalidData` error for an authentication failure that a retry would not fix.
 fn refused(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.into())
 }
 
 fn framed(message: &str) -> Vec<u8> {
-    // The other side refuses a message above its limit by its length alone.
+    // The receiver rejects an oversized message from its length prefix alone.
     let length = u16::try_from(message.len()).unwrap_or(u16::MAX);
     [&length.to_be_bytes(), message.as_bytes()].concat()
 }
@@ -188,7 +196,7 @@ async fn receive(stream: &mut Socket) -> io::Result<String> {
     String::from_utf8(bytes).map_err(|_| refused("an authentication message is not text"))
 }
 
-/// The next message of the node that is called, unless it refuses.
+/// Receives the next authentication message from the accepting node, and converts a rejection into an error.
 async fn answer(stream: &mut Socket, user: &str) -> io::Result<String> {
     let message = receive(stream).await.map_err(|error| match error.kind() {
         kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => io::Error::new(

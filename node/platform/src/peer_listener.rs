@@ -1,7 +1,8 @@
-//! The listener for other nodes between the start of the process and the moment at which the node opens its door.
+//! Holds the peer listener's socket from the start of the process until the node starts to accept peers.
 //!
-//! Where no port was named the system chooses one, and only the node's metadata, which are read later, say at which port it
-//! was listed. Until then nobody is let in, so that the listener can still go there.
+//! If no port is configured, the operating system chooses one. The port that the node has advertised before is
+//! known only later, when the node reads its metadata. No connection is accepted until then, so that the
+//! listener can still be rebound to that port.
 
 use crate::Keys;
 use crate::inner::{Junction, NodeDial, Visitors, visitors};
@@ -16,7 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// See the [module](self).
+/// The bound socket on which a node will accept other nodes. It can be rebound to another address until the
+/// node opens it.
 #[derive(Clone, Debug)]
 pub struct PeerListener {
     bound: Arc<Mutex<Bound>>,
@@ -27,13 +29,13 @@ pub struct PeerListener {
 
 #[derive(Debug)]
 struct Bound {
-    /// None once the node has it.
+    /// The listening socket, or `None` after the peer transport has taken it.
     listener: Option<TcpListen>,
     address: SocketAddr,
 }
 
 impl PeerListener {
-    /// The door of this listener, which is a socket of the runtime `control`.
+    /// Wraps `listener`, which must be registered with the runtime `control`.
     pub fn new(listener: TcpListen, control: Handle) -> io::Result<Self> {
         let address = listener.local_addr()?;
         Ok(Self {
@@ -43,21 +45,24 @@ impl PeerListener {
         })
     }
 
-    /// The same with TLS, as far as the keys ask for it.
+    /// Sets the credentials that determine whether peer connections use TLS and authentication.
     pub fn with_keys(self, keys: Arc<Keys>) -> Self {
         Self { keys, ..self }
     }
 
-    /// Where it listens now.
+    /// Returns the address to which the listener is currently bound.
     pub fn local_addr(&self) -> SocketAddr {
         self.bound().address
     }
 
-    /// Lets other nodes in, and tells where the clients among them are to be served.
+    /// Returns the function that starts the peer transport on this socket, and the listener for the internal
+    /// Kafka clients that connect to the same port.
     ///
-    /// At most `callers_max` connections are on their way in, and `links_max` are accepted as those of nodes.
+    /// `pending_max` limits the connections that are not established yet, and `links_max` limits the accepted
+    /// peer connections.
     pub fn open(&self, callers_max: usize, links_max: usize) -> (OpenPeers, Visitors) {
-        // A caller waits in one of three places: for its handshake, for its hello, or as a client to be accepted.
+        // A pending connection waits in one of three stages: for its handshake, for its hello, or as a client
+        // to be accepted.
         let waiting_max = (callers_max / 3).max(1);
         let options = PeerOptions {
             hellos_waiting_max: waiting_max,
@@ -67,15 +72,15 @@ impl PeerListener {
         let door = self.clone();
         let (clients, visitors) = visitors(self.clone(), waiting_max);
         let open = Box::new(move |setup| {
-            let listener = door.bound().listener.take().expect("a door is opened once");
+            let listener = door.bound().listener.take().expect("the peer listener is opened only once");
             let junction = Junction::new(listener, clients, door.keys.clone(), waiting_max);
             over_with(NodeDial(door.keys), junction, options)(setup)
         });
         (open, visitors)
     }
 
-    /// Has the door elsewhere, as long as it is closed. On `host` if that is given: an address of this machine behind which
-    /// the listed one is.
+    /// Returns a function that rebinds the listener to an advertised address, for use before the listener is
+    /// opened. If `host` is set, the function binds to that local host instead of the advertised host.
     pub fn mover(&self, host: Option<String>) -> MoveDoor {
         let door = self.clone();
         Box::new(move |listed: &PeerAddress| {
@@ -96,8 +101,8 @@ impl PeerListener {
     }
 }
 
-/// Where to listen for `host`, the first place that works; without a host on every address of the machine, which may have
-/// no IPv6.
+/// Resolves the candidate addresses for binding to `host`, in the order in which to try them. An empty host
+/// means all interfaces: IPv6 first, then IPv4 for machines without IPv6.
 fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if host.is_empty() {
         return Ok(vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()]);
@@ -105,8 +110,9 @@ fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok((host, port).to_socket_addrs()?.collect())
 }
 
-/// A port that the system chose is one that it also gives to whoever connects, for as long as that lasts: to other nodes that
-/// are looking for this one, perhaps.
+/// Binds to the first of `addresses` that works, and retries briefly while the port is in use. The system also
+/// assigns ephemeral ports to outgoing connections, so the port may be occupied for a moment, for example by
+/// another node that is dialing this one.
 fn bind(at: &[SocketAddr]) -> io::Result<std::net::TcpListener> {
     const TRIES: usize = 10;
     const PAUSE: Duration = Duration::from_millis(50);

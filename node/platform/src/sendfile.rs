@@ -1,7 +1,8 @@
-//! Sends stretches of segment files to TCP clients and followers inside the kernel, without passing them through user space.
+//! Sends ranges of segment files to TCP clients and followers with `sendfile`, without copying them through
+//! user space.
 //!
-//! Only on Linux and for plain sockets. The simulator's streams have no descriptor, and TLS must see the bytes: they
-//! read and write.
+//! This works only on Linux and for plaintext sockets. The simulator's streams have no file descriptor and TLS
+//! must encrypt the bytes, so those streams read the file and write its bytes instead.
 
 use highwater_broker::runtime::os;
 use highwater_broker::storage::region::sendable;
@@ -15,10 +16,10 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// How much is asked of one `sendfile`: a task with a fast peer must give way now and then.
+/// The maximum number of bytes in one `sendfile` call, so that a task with a fast peer still yields regularly.
 const SEND_BYTES_MAX: u64 = 1 << 20;
 
-/// A TCP listener whose connections send files.
+/// A TCP listener whose connections send file data with `sendfile`.
 #[derive(Debug)]
 pub struct SendfileListen(pub TcpListen);
 
@@ -35,12 +36,12 @@ impl Listen for SendfileListen {
     }
 }
 
-/// How much is read at once of a file that the kernel does not send.
+/// The maximum number of bytes in one read when a file is copied through user space instead of with `sendfile`.
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// A stream that may be a bare TCP socket.
+/// A stream that may be a plaintext TCP socket, which `sendfile` requires.
 pub trait MaybePlain: Stream {
-    /// The socket, if nothing stands between it and the stream's bytes.
+    /// Returns the TCP socket if the stream's bytes go to it unchanged, or `None` if the stream uses TLS.
     fn plain(&self) -> Option<&TcpStream>;
 }
 
@@ -56,15 +57,16 @@ impl MaybePlain for Socket {
     }
 }
 
-/// A stream that sends files if it is plain TCP.
+/// A stream that sends file data with `sendfile` if the underlying stream is plaintext TCP.
 #[derive(Debug)]
 pub struct SendfileStream<S = TcpStream> {
     stream: S,
-    /// The kernel has refused to send a file of ours: not every file system lets it.
+    /// Whether the kernel has rejected `sendfile` as unsupported on this stream. Not every file system supports
+    /// it.
     is_refused: bool,
 }
 
-/// Calls `send` when the socket has room, and again after it found none.
+/// Calls `send` when the socket is writable, and retries after `WouldBlock` when it becomes writable again.
 fn poll_send(
     socket: &TcpStream,
     cx: &mut Context<'_>,
@@ -73,7 +75,7 @@ fn poll_send(
     loop {
         ready!(socket.poll_write_ready(cx))?;
         match socket.try_io(Interest::WRITABLE, || send(socket.as_fd())) {
-            // The runtime has noted that the socket is full.
+            // `try_io` has cleared the socket's write readiness, so the next poll waits.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             sent => return Poll::Ready(sent),
         }
@@ -85,7 +87,8 @@ impl<S: MaybePlain> SendfileStream<S> {
         Self { stream, is_refused: false }
     }
 
-    /// Reads a piece of a part and writes what the socket takes of it.
+    /// The fallback for `sendfile`: reads a chunk of `part` into a buffer, and writes as much of it as the
+    /// stream accepts.
     fn poll_read_and_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -94,12 +97,12 @@ impl<S: MaybePlain> SendfileStream<S> {
         wanted: usize,
     ) -> Poll<io::Result<usize>> {
         if let Some(socket) = self.stream.plain() {
-            // Not before there is room: what is not written now is read again.
+            // Wait until the socket is writable, because bytes that are not written now must be read again.
             ready!(socket.poll_write_ready(cx))?;
         }
         let mut piece = vec![0; wanted.min(READ_BYTES_MAX)];
         match part.read_at(pos, &mut piece)? {
-            // A region that a response has promised is there.
+            // The response has already announced this region's length, so an early end of the file is an error.
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             read => Pin::new(&mut self.stream).poll_write(cx, &piece[..read]),
         }
@@ -151,7 +154,8 @@ impl<S: MaybePlain> Stream for SendfileStream<S> {
                 Ok(0) => {}
             }
         }
-        // The part knows what it means that its file cannot be read. Parts behind it are read as on every other stream.
+        // Fall back to a read, which lets the part handle an unreadable file. If `sendfile` is unsupported,
+        // later parts are read as on any other stream.
         self.poll_read_and_write(cx, part, pos, wanted)
     }
 
@@ -223,7 +227,7 @@ mod tests {
     use std::sync::Arc;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    /// More than any socket buffer takes at once.
+    /// The size of the test file, which exceeds any socket buffer.
     const FILE_BYTES: usize = 5 << 20;
 
     fn content() -> Vec<u8> {
@@ -237,7 +241,8 @@ mod tests {
         file
     }
 
-    /// An accepted stream with a send buffer far smaller than the file, and what its peer reads until the stream ends.
+    /// Returns an accepted stream whose send buffer is far smaller than the test file, and a task that collects
+    /// all bytes that the peer receives.
     async fn connect() -> (SendfileStream, tokio::task::JoinHandle<Vec<u8>>) {
         let options = SocketOptions { send_buffer_bytes: Some(64 << 10), ..SocketOptions::default() };
         let bound = TcpListen::bind("127.0.0.1:0".parse().unwrap(), options).await.unwrap();
@@ -265,18 +270,18 @@ mod tests {
             let left = part.len() - pos;
             let sent =
                 poll_fn(|cx| Pin::new(&mut stream).poll_send_file(cx, &part, pos, left)).await.unwrap();
-            assert!((sent as u64) < part.len(), "the socket was to be full in between");
+            assert!((sent as u64) < part.len(), "the socket buffer should fill before the range is sent");
             pos += sent as u64;
         }
         drop(stream);
         let received = peer.await.unwrap();
         assert_eq!(&received[..4], b"head");
-        assert!(received[4..] == content()[from..from + len], "other bytes arrived than were sent");
+        assert!(received[4..] == content()[from..from + len], "the received bytes differ from the file");
     }
 
     #[tokio::test]
     async fn what_the_kernel_does_not_send_is_read() {
-        // It can be read, but the kernel's own files are among those that it sends nothing of.
+        // This procfs file is readable, but does not support `sendfile`.
         let path = Path::new("/proc/self/comm");
         let content = std::fs::read(path).unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
@@ -286,7 +291,7 @@ mod tests {
         assert!(stream.sends_files(&part));
         let sent = poll_fn(|cx| Pin::new(&mut stream).poll_send_file(cx, &part, 0, part.len())).await;
         assert_eq!(sent.unwrap() as u64, part.len());
-        assert!(!stream.sends_files(&part), "the next one goes the portable way at once");
+        assert!(!stream.sends_files(&part), "later parts skip sendfile");
         drop(stream);
         assert_eq!(peer.await.unwrap(), content[1..]);
     }
@@ -300,7 +305,7 @@ mod tests {
         assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 
-    /// Answers every request with the same regions.
+    /// A test service that responds to every request with the same file regions.
     struct Regions(Vec<FileRegion>);
 
     impl Service for Regions {
@@ -343,6 +348,6 @@ mod tests {
         client.write_all(&[0, 0, 0, 10, 0, 1, 0, 4, 0, 0, 0, 0, 0xff, 0xff]).await.unwrap();
         let mut answer = vec![0; client.read_u32().await.unwrap() as usize];
         client.read_exact(&mut answer).await.unwrap();
-        assert!(answer[4..] == content()[13..13 + 2 * LEN], "other bytes arrived than were sent");
+        assert!(answer[4..] == content()[13..13 + 2 * LEN], "the received bytes differ from the file");
     }
 }

@@ -1,5 +1,7 @@
-//! The store on sled 0.34, which does not survive every power cut: values carry a checksum, and a store that does
-//! not open is moved aside and begun anew. One that is only locked is whole, and is waited for.
+//! The node's checkpoint store, implemented on sled 0.34.
+//!
+//! sled does not survive every power loss. So each value carries a checksum, and a store that fails to open is
+//! moved aside and recreated. A store that is merely locked is intact, so opening waits for the lock.
 
 use bytes::Bytes;
 use highwater_broker::storage::disk::is_full;
@@ -11,31 +13,33 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// What sled may keep in memory. The store is written often and read at the start only.
+/// The size of sled's cache. It is small because the store is written often, but read only at startup.
 const CACHE_BYTES: u64 = 4 << 20;
 
-/// The bytes of the checksum in front of each value.
+/// The length of the CRC-32C checksum that precedes each stored value.
 const CRC_BYTES: usize = 4;
 
-/// How long a store may be locked by whoever had it before. The lock outlives a store that was dropped as long as a
-/// job of it runs, or a child of the process has not yet become another program.
+/// How long opening waits for the previous owner to release the store's file lock. The lock outlives a dropped
+/// store while one of sled's background jobs runs, or while a forked child has not called `exec` yet.
 const LOCKED_MAX: Duration = Duration::from_secs(10);
-/// What sled 0.34 says of a store that is locked; it has no kind of error for that.
+/// The error text by which sled 0.34 reports a locked store. sled has no error variant for this case.
 const LOCKED: &str = "could not acquire lock";
-/// How often a locked store is tried.
+/// The interval between attempts to open a locked store.
 const LOCKED_RETRY: Duration = Duration::from_millis(10);
 
 /// A [`MetaStore`] on sled.
 #[derive(Debug)]
 pub struct SledMeta {
-    /// None on a disk that is too full to open it: then nothing is found, and nothing kept.
+    /// The sled database, or `None` if the disk was too full to open it. Reads then find nothing, and writes
+    /// are discarded.
     db: Option<sled::Db>,
-    /// It has failed, and does so for ever: sled takes nothing more then.
+    /// Whether a sled operation has failed. The failure is permanent, because sled accepts no more writes after
+    /// an error.
     has_failed: AtomicBool,
     thrown_away: Option<String>,
 }
 
-/// Why a store does not open.
+/// The reason why the sled database failed to open.
 enum Closed {
     Locked(String),
     NoRoom,
@@ -43,8 +47,10 @@ enum Closed {
 }
 
 impl SledMeta {
-    /// Opens the store in `dir`, or throws away what is there and begins anew; [`SledMeta::thrown_away`] tells.
-    /// Blocks while somebody else has it open, and fails when that takes longer than [`LOCKED_MAX`].
+    /// Opens the store in `dir`. An unreadable store is moved aside and replaced with an empty one, which
+    /// [`SledMeta::thrown_away`] reports.
+    ///
+    /// Blocks while another process has the store open, and fails if that lasts longer than [`LOCK_TIMEOUT`].
     pub fn open(dir: &Path) -> Result<Self, MetaStoreError> {
         Self::open_within(dir, LOCKED_MAX)
     }
@@ -64,7 +70,7 @@ impl SledMeta {
         };
         let failed = |e: std::io::Error| MetaStoreError(format!("{}: {e}", dir.display()));
         let aside = aside(dir);
-        // Whatever was put aside before is of no use any more.
+        // A store that was moved aside earlier is no longer useful.
         if aside.exists() {
             std::fs::remove_dir_all(&aside).or_else(|_| std::fs::remove_file(&aside)).map_err(failed)?;
         }
@@ -85,12 +91,13 @@ impl SledMeta {
     fn without_room(dir: &Path) -> Self {
         tracing::warn!(
             dir = %dir.display(),
-            "the disk has no room for checkpoints: none are kept until the node starts again, which reads more of the logs"
+            "the disk is too full for checkpoints: none are saved until the node restarts, and that restart reads more of the logs"
         );
         Self::on(None)
     }
 
-    /// Uses the store, if there is one that works. That it has failed is told once.
+    /// Runs `operation` on the database. Only the first failure is returned as an error. After that, or without
+    /// a database, the result is the default value.
     fn using<T: Default>(&self, act: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, MetaStoreError> {
         match &self.db {
             Some(db) if !self.has_failed.load(Relaxed) => act(db).map_err(|error| {
@@ -101,7 +108,8 @@ impl SledMeta {
         }
     }
 
-    /// Why the store that was there could not be used; everything in it is to be rebuilt.
+    /// Returns the reason why the previous store was unreadable and was discarded, if it was. Its contents must
+    /// then be rebuilt.
     pub fn thrown_away(&self) -> Option<&str> {
         self.thrown_away.as_deref()
     }
@@ -113,7 +121,7 @@ fn aside(dir: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// sled panics on some damaged files, so a panic here is one more way not to open.
+/// Opens the sled database. sled panics on some damaged files, so a panic counts as an unreadable store.
 fn open_db(dir: &Path) -> Result<sled::Db, Closed> {
     let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
     match catch_unwind(AssertUnwindSafe(|| contain("the store of checkpoints", || config.open()))) {
@@ -143,7 +151,7 @@ impl MetaStore for SledMeta {
     }
 
     fn put_batch(&self, puts: &[Put]) -> Result<(), MetaStoreError> {
-        // sled has a batch written to the device before it answers, a single change not.
+        // sled syncs a batch to disk before it returns, but does not sync a single insert or removal.
         match puts {
             [(key, Some(value))] => return self.using(|db| db.insert(key, seal(value)).map(|_| ())),
             [(key, None)] => return self.using(|db| db.remove(key).map(|_| ())),
@@ -188,7 +196,8 @@ mod tests {
         (key.into(), Some(value.into()))
     }
 
-    /// A store that holds `v` under `k` and is closed.
+    /// Creates and closes a store that maps the key `k` to `v`. Returns the temporary directory and the store's
+    /// path.
     fn left_behind() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("meta");
@@ -266,7 +275,7 @@ mod tests {
         assert_eq!(
             SledMeta::open(&path).unwrap().get(b"k").unwrap().unwrap(),
             "v",
-            "what was there still is"
+            "the existing data is unchanged"
         );
     }
 

@@ -1,4 +1,4 @@
-//! A store in a bucket, through the crate `object_store`.
+//! An object store in a cloud bucket, implemented with the `object_store` crate.
 
 use crate::connect::Connector;
 use crate::failure::{Answer, Context, Failure, causes};
@@ -23,26 +23,29 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+/// The `Store` implementation for S3, Google Cloud Storage and Azure. It runs each request on its own runtime.
 pub(crate) struct Cloud {
     objects: Arc<Objects>,
     runner: Runner,
 }
 
+/// The client and settings for requests to one bucket, shared by all requests in flight.
 struct Objects {
     client: Arc<dyn Client>,
-    /// Empty, or with a slash at its end.
+    /// The prefix of all object names in the bucket. It is empty or ends with a slash.
     prefix: String,
     context: Context,
     storage_class: Option<String>,
-    /// Whether the server has asked for a digest of each upload. That costs more CPU than all else, so it is not sent unasked.
+    /// Whether the server has demanded a `Content-MD5` header on uploads. The digest costs more CPU than the
+    /// rest of an upload, so it is sent only on demand.
     wants_digest: AtomicBool,
 }
 
-/// Objects of these classes cannot be read until somebody brings them back.
+/// The S3 storage classes whose objects must be restored before they can be read.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 impl fmt::Debug for Cloud {
-    /// Leaves out the client, which has the keys.
+    /// Omits the client, which holds the credentials.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cloud").field("context", &self.objects.context).finish_non_exhaustive()
     }
@@ -75,7 +78,7 @@ fn check_options(bucket: &Bucket, settings: &StoreSettings) -> Result<(), StoreE
         ));
     }
     let Some(class) = &settings.storage_class else { return Ok(()) };
-    // Google's class ARCHIVE can be read at once, and Azure's tier of that name cannot.
+    // Google's ARCHIVE class is readable immediately, but Azure's access tier of the same name is not.
     let is_offline = matches!(bucket.provider, Provider::Azure) && class.eq_ignore_ascii_case("archive");
     if is_offline || ARCHIVE_CLASSES.iter().any(|archive| class.eq_ignore_ascii_case(archive)) {
         return Err(refused(format!(
@@ -117,8 +120,9 @@ impl Objects {
     ) -> Result<(), StoreError> {
         let (path, is_conditional) = (self.path(&name)?, mode == PutMode::Create);
         let mut options = PutOptions::from(mode);
-        // Cheaper classes bill a least size and a least time, which lists and leases are far below. The probe shows
-        // that the server knows the class.
+        // Cheaper classes bill a minimum size and storage duration, which manifests and leases are far below,
+        // so only chunks use the class. The probe object also uses it, to verify that the server supports the
+        // class.
         if let Some(class) = self.storage_class.clone().filter(|_| name.ends_with(".piece") || name == PROBE)
         {
             options.attributes.insert(Attribute::StorageClass, class.into());
@@ -169,7 +173,7 @@ impl Objects {
         if bytes > READ_BYTES_MAX {
             return Err(too_large(&name, bytes));
         }
-        // One buffer of the right size: the caller counts its memory by the length.
+        // Allocate the exact size, because the caller accounts for the memory by the buffer's length.
         let bytes = usize::try_from(bytes).expect("at most READ_BYTES_MAX");
         let mut body = Vec::with_capacity(bytes);
         let mut chunks = found.into_stream();
@@ -191,7 +195,7 @@ impl Objects {
 
     async fn delete(self: Arc<Self>, name: String) -> Result<(), StoreError> {
         match self.client.delete(&self.path(&name)?).await {
-            // Azure deletes in batches, and `object_store` reads the answer for each object itself.
+            // Azure deletes in batches, and `object_store` itself parses the result for each object.
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) if self.answered(&error, Answer::is_missing_object) => Ok(()),
             Err(error) => Err(self.explain(&error)),
@@ -205,7 +209,7 @@ impl Objects {
             max_keys: Some(LISTED_MAX),
             ..PaginatedListOptions::default()
         };
-        // A page may be empty without being the last, and some stores begin before the name that was asked for.
+        // A page may be empty without being the last, and some stores return names before the requested start.
         loop {
             let listing = self.client.list_paginated(Some(&whole_prefix), options.clone()).await;
             let page = listing.map_err(|error| self.explain(&error))?;
@@ -241,7 +245,7 @@ impl Objects {
         if let Some(failure) = Failure::behind(error) {
             return failure.explain(&self.context);
         }
-        // The outer errors have the request's URL, which may hold a token.
+        // Use only the innermost cause. The outer errors contain the request's URL, which may include a token.
         let cause = causes(error).last().map(ToString::to_string).unwrap_or_default();
         unavailable(format!("the request to {} failed: {}", self.context.server, self.context.quote(&cause)))
     }

@@ -1,4 +1,4 @@
-//! Connections to a store's server, with TLS for `https`.
+//! Opens connections to an object store's server, with TLS for `https` URLs.
 
 use crate::proxy::Proxy;
 use crate::refused;
@@ -21,11 +21,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
-/// Uploads that fill a slow line delay every packet by seconds.
+/// The timeout for establishing a TCP connection. It is long because uploads that saturate a slow link delay
+/// every packet by seconds.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// After this much silence the kernel asks whether the server is still there.
+/// The idle time after which the kernel sends TCP keepalive probes. Also the timeout for opening a proxy tunnel
+/// and for the TLS handshake.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// Larger files of certificates are somebody's mistake.
+/// The maximum number of bytes read from a CA certificate file. A larger file is a configuration mistake.
 const CA_FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// A connection with or without TLS.
@@ -48,7 +50,8 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// Trusts the certificates in the settings' file, or else those of the operating system.
+    /// Creates a connector that trusts the certificates in `highwater.tiering.ca.file`, or the operating
+    /// system's certificates if that is not set.
     #[allow(
         deprecated,
         reason = "ring has no post-quantum key exchange; aws-lc, which has, adds minutes to every build"
@@ -72,7 +75,7 @@ impl Connector {
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_TIME_MAX));
         tcp.set_keepalive(Some(KEEPALIVE));
-        // A server that takes no bytes must not keep a cancelled upload in memory for ever.
+        // A server that stops reading must not keep a cancelled upload in memory forever.
         #[cfg(target_os = "linux")]
         tcp.set_tcp_user_timeout(Some(KEEPALIVE * 2));
         let proxy =
@@ -86,7 +89,7 @@ fn trust_file(path: &str, roots: &mut RootCertStore) -> Result<(), Box<dyn Error
     File::open(path)?.take(CA_FILE_BYTES_MAX).read_to_end(&mut pem)?;
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
     for certificate in CertificateDer::pem_slice_iter(pem) {
-        // The parser's error would quote a line, and the file may hold a private key by mistake.
+        // The parser's error would quote a line, and the file may contain a private key by mistake.
         roots.add(certificate.map_err(|_| "the file is not valid PEM")?)?;
     }
     if roots.is_empty() {

@@ -1,7 +1,7 @@
-//! A store in a directory: one file for each object.
+//! An object store in a directory, with one file for each object.
 //!
-//! An object is written in [`INCOMING`], synced, and then moved to its name, so nobody sees a part of it. Several
-//! nodes may share the directory, also over NFS.
+//! A write creates a file in [`STAGING_DIR`], syncs it, and then renames it to the object's name, so readers
+//! never see a partial object. Several nodes may share the directory, even over NFS.
 
 use crate::runner::Runner;
 use crate::{READ_BYTES_MAX, exists, refused, too_large, unavailable};
@@ -20,29 +20,35 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 
-/// Where objects lie while they are written. It also shows that the store is there: an empty mount point lacks it.
+/// The subdirectory for objects that are still being written. Its presence also shows that the store is
+/// mounted, because an empty mount point lacks it.
 const INCOMING: &str = ".incoming";
-/// A file in [`INCOMING`] that nobody has written to for this long is the leftover of a crash.
+/// The time without modification after which a file in [`STAGING_DIR`] counts as left over from a crash, and is
+/// removed.
 const LEFTOVER_AGE: Duration = Duration::from_secs(3600);
-/// How often a writer makes an object's directory again after a deletion has removed it as empty.
+/// How many times a writer tries to create an object's directory and move the file into it. A concurrent
+/// deletion can remove the empty directory in between.
 const PLACING_ATTEMPTS: usize = 8;
 
+/// The `Store` implementation for a directory. It runs the file operations on blocking threads.
 #[derive(Debug)]
 pub(crate) struct Directory {
     files: Arc<Files>,
     runner: Runner,
 }
 
+/// The blocking file operations of a directory store, and their shared state.
 #[derive(Debug)]
 struct Files {
     root: PathBuf,
-    /// Whether this process has seen the store. If it vanishes after that, it is away and not empty.
+    /// Whether this process has seen the store's staging directory. If the directory vanishes afterwards, the
+    /// store counts as unavailable rather than empty.
     was_seen: AtomicBool,
-    /// When this process last removed leftovers.
+    /// When this process last removed the staging files that crashed writers left.
     tidied_at: Mutex<Option<Instant>>,
 }
 
-/// What a write does if its name is taken.
+/// The behaviour of a write when an object with the same name already exists.
 #[derive(Clone, Copy, Debug)]
 enum IfTaken {
     Replace,
@@ -50,7 +56,8 @@ enum IfTaken {
 }
 
 impl Directory {
-    /// The first write makes the directory, so that reading a mistyped path leaves nothing behind.
+    /// Opens the store without creating its directory. The first write creates the directory, so that reading
+    /// from a mistyped path creates nothing.
     pub(crate) fn open(root: PathBuf) -> Result<Self, StoreError> {
         let files = Files { root, was_seen: AtomicBool::new(false), tidied_at: Mutex::new(None) };
         Ok(Self { files: Arc::new(files), runner: Runner::start()? })
@@ -110,12 +117,13 @@ impl Files {
         }
     }
 
-    /// Gives a synced file its name, durably.
+    /// Renames a synced staging file to the object's path, and syncs the parent directories.
     fn place(&self, mut file: NamedTempFile, path: &Path, if_taken: IfTaken) -> io::Result<()> {
-        let directory = path.parent().expect("an object lies below the root");
+        let directory = path.parent().expect("an object's path is inside the root");
         for _ in 0..PLACING_ATTEMPTS {
             match private_directories().create(directory) {
-                // A deletion has removed a directory on the way, perhaps just after another writer made it.
+                // A concurrent deletion removed a parent directory, perhaps just after another writer created
+                // it.
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
                     continue;
                 }
@@ -126,7 +134,8 @@ impl Files {
                 IfTaken::Fail => file.persist_noclobber(path),
             };
             match moved {
-                // Another writer may have made one of the directories without having synced it yet.
+                // Sync all parent directories, because another writer may have created one without syncing it
+                // yet.
                 Ok(_) => {
                     return directory
                         .ancestors()
@@ -160,7 +169,8 @@ impl Files {
         Ok(body.into())
     }
 
-    /// A deletion is not synced: if a power cut undoes it, the next sweep finds the object again.
+    /// Deletes an object and its empty parent directories. The deletion is not synced: if a power loss undoes
+    /// it, the next garbage collection finds the object again.
     fn delete(&self, name: &str) -> Result<(), StoreError> {
         let path = self.path(name)?;
         self.is_there()?;
@@ -187,26 +197,29 @@ impl Files {
         Ok(found)
     }
 
-    /// Adds the objects below `directory`, which is empty or ends with a slash, in the order of their names.
+    /// Appends the objects under `directory` whose names start with `prefix` and sort after `after` to
+    /// `objects`, in name order, until a page is full. `directory` is relative to the root, and is empty or
+    /// ends with a slash.
     fn walk(&self, directory: &str, prefix: &str, after: &str, found: &mut Vec<Listed>) -> io::Result<()> {
         let Some(entries) = unless_deleted(fs::read_dir(self.root.join(directory)))? else { return Ok(()) };
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry?;
-            // No object has such a name. `lost+found` lies in the root of a volume, and only root may read it.
+            // No object has a hidden or non-UTF-8 name. `lost+found` is at the top of a volume, and only the
+            // root user may read it.
             let Ok(own_name) = entry.file_name().into_string() else { continue };
             if own_name.starts_with('.') || own_name == "lost+found" {
                 continue;
             }
             let Some(kind) = unless_deleted(entry.file_type())? else { continue };
-            // With its slash, a directory sorts as the names in it do.
+            // With a trailing slash, a directory sorts in the same position as the names inside it.
             let name = format!("{directory}{own_name}{}", if kind.is_dir() { "/" } else { "" });
             let leads_to = |other: &str| kind.is_dir() && other.starts_with(&name);
             if (name.starts_with(prefix) || leads_to(prefix)) && (name.as_str() > after || leads_to(after)) {
                 names.push(Reverse(name));
             }
         }
-        // A heap, because a page needs only the first of perhaps very many names.
+        // A heap avoids a full sort, because a page needs only the first of possibly very many names.
         let mut names = BinaryHeap::from(names);
         while found.len() < LISTED_MAX {
             let Some(Reverse(name)) = names.pop() else { break };
@@ -226,9 +239,10 @@ impl Files {
         Ok(self.root.join(name))
     }
 
-    /// Whether anything was ever written here. It is an error if the store has vanished.
+    /// Returns whether the store exists, which it does after the first write. Fails if the store has vanished
+    /// since this process last saw it.
     fn is_there(&self) -> Result<bool, StoreError> {
-        // Read first: another thread may make the store between the two steps.
+        // Load the flag first, because another thread may create the store between the two steps.
         let was_seen = self.was_seen.load(Ordering::Relaxed);
         let found = unless_deleted(fs::metadata(self.root.join(INCOMING)));
         if found.map_err(|error| self.failed("open", "the store", &error))?.is_some() {
@@ -245,7 +259,8 @@ impl Files {
         Ok(false)
     }
 
-    /// Removes what crashed writers left. What it cannot remove waits for the next time.
+    /// Removes the staging files that crashed writers left, at most once per `LEFTOVER_AGE`. A file that cannot
+    /// be removed is retried in the next cleanup.
     fn remove_leftovers(&self) {
         {
             let mut tidied_at = self.tidied_at.lock();
@@ -280,21 +295,22 @@ fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// The store holds the cluster's secrets, so only its owner may enter.
+/// Returns a builder for directories that only their owner can access, because the store contains the cluster's
+/// secrets.
 fn private_directories() -> DirBuilder {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder
 }
 
-/// Makes a directory and those above it, durably.
+/// Creates a directory and its missing parents, and syncs the new directory entries to disk.
 fn make_directories(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|directory| !directory.exists()).count();
     private_directories().create(path)?;
     path.ancestors().skip(1).take(missing).try_for_each(sync)
 }
 
-/// A directory that is gone held nothing any more.
+/// Syncs a directory to disk. A directory that no longer exists was empty, so that is not an error.
 fn sync(directory: &Path) -> io::Result<()> {
     unless_deleted(File::open(directory))?.map_or(Ok(()), |directory| directory.sync_all())
 }

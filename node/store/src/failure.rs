@@ -1,4 +1,4 @@
-//! Why a request to a bucket failed, in words that name the setting to change.
+//! Classifies failed requests to a bucket, and produces error messages that name the setting to change.
 
 use crate::proxy::ProxyFailure;
 use crate::{refused, unavailable};
@@ -9,15 +9,16 @@ use std::error::Error;
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
-/// Stores refuse a signature whose time is 15 minutes off, some of them earlier.
+/// The clock skew from which a denied request is attributed to a wrong clock. Stores reject a signature whose
+/// time is 15 minutes off, and some are stricter.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
-/// How much of a server's own words is shown.
+/// The maximum number of characters of a server's error text to quote in a message.
 const QUOTED_CHARS_MAX: usize = 500;
 
-/// A request that got no success.
+/// A failed HTTP request to an object store or to a credential service.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// Host and port.
+    /// The host and port to which the request was sent.
     server: String,
     cause: Cause,
 }
@@ -30,28 +31,28 @@ enum Cause {
     Unreachable(String),
 }
 
-/// What matters of an answer that is no success.
+/// The relevant parts of an HTTP response with an error status.
 #[derive(Debug)]
 pub(crate) struct Answer {
     status: StatusCode,
-    /// Such as `NoSuchKey`; empty if the server is no object store.
+    /// The store's error code, such as `NoSuchKey`. Empty if the server is not an object store.
     code: String,
     message: String,
-    /// Where the server says that the bucket is.
+    /// The bucket's region, if the response names it.
     region: Option<String>,
-    /// By how much the server's clock differs from ours.
+    /// The absolute difference between the response's `Date` header and the local clock.
     clock_error: Option<Duration>,
 }
 
-/// What the messages say of the store's settings.
+/// The details of a store's configuration that are needed to write its error messages.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) bucket: String,
-    /// Host and port of the store. Any other server is asked for keys.
+    /// The host and port of the store. A request to any other server is a request for credentials.
     pub(crate) server: String,
-    /// Where the keys come from, for the person who has to check them.
+    /// Describes where the credentials come from, so that an error message can tell the operator what to check.
     pub(crate) keys_from: &'static str,
-    /// Texts that no message may have, even if the server sends them back.
+    /// The secret values to redact from error messages, even if the server echoes them.
     pub(crate) secrets: Secrets,
 }
 
@@ -86,7 +87,8 @@ impl Answer {
             || matches!(&*self.code, "RequestTimeout" | "ConditionalRequestConflict" | "OperationAborted")
     }
 
-    /// Only the store's own code counts: a proxy whose store is away answers 404, too.
+    /// Whether the store reports that the object does not exist. A bare 404 does not count, because a proxy
+    /// also returns 404 while the store is down.
     pub(crate) fn is_missing_object(&self) -> bool {
         self.status == StatusCode::NOT_FOUND && matches!(&*self.code, "NoSuchKey" | "BlobNotFound")
     }
@@ -100,7 +102,8 @@ impl Answer {
         self.status == StatusCode::RANGE_NOT_SATISFIABLE
     }
 
-    /// A bucket with Object Lock takes no PUT without a digest.
+    /// Whether the server rejected an upload because it lacks a content digest. A bucket with Object Lock
+    /// requires a digest on every PUT.
     pub(crate) fn wants_digest(&self) -> bool {
         let said = format!("{} {}", self.code, self.message).to_ascii_lowercase();
         self.status == StatusCode::BAD_REQUEST
@@ -174,7 +177,8 @@ impl Answer {
                  write and delete there ({said}) {message}"
             ),
             ("", _) => {
-                // Also a proxy whose store is restarting, so it must not keep a node from starting.
+                // A proxy whose store is restarting also responds like this, so the error is transient and does
+                // not prevent a node from starting.
                 return unavailable(format!(
                     "{server} does not answer as an object store does: check highwater.tiering.endpoint ({said})"
                 ));
@@ -184,13 +188,13 @@ impl Answer {
     }
 }
 
-/// The text of the first `<name>` in an error's XML.
+/// Returns the text of the first `<name>` element in an XML error body.
 fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = body.split_once(&format!("<{name}>"))?;
     Some(rest.split_once('<')?.0.trim())
 }
 
-/// An error and its causes, the outermost first.
+/// Iterates over an error and its chain of sources, the outermost first.
 pub(crate) fn causes<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
@@ -216,12 +220,12 @@ impl Failure {
         Self { server, cause }
     }
 
-    /// The failure behind an error of `object_store`.
+    /// Finds the `RequestFailure` in the source chain of an `object_store` error.
     pub(crate) fn behind(error: &object_store::Error) -> Option<&Self> {
         causes(error).find_map(|cause| cause.downcast_ref())
     }
 
-    /// The answer, if the store itself gave one.
+    /// Returns the error response if it came from the store itself, and not from a credential service.
     pub(crate) fn answer(&self, context: &Context) -> Option<&Answer> {
         match &self.cause {
             Cause::Answered(answer) if self.server == context.server => Some(answer),
@@ -252,7 +256,7 @@ impl Failure {
 }
 
 impl fmt::Display for Failure {
-    /// Without the server's own words, because `object_store` logs this.
+    /// Omits the server's error text, which may echo secrets, because `object_store` logs this output.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let server = &self.server;
         match &self.cause {
@@ -267,7 +271,8 @@ impl fmt::Display for Failure {
 impl Error for Failure {}
 
 impl Context {
-    /// Text from elsewhere, fit for one line of a log.
+    /// Prepares untrusted text for a single log line: redacts secrets, truncates the text, and replaces control
+    /// characters.
     pub(crate) fn quote(&self, text: &str) -> String {
         let hidden =
             self.secrets.0.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "[hidden]"));

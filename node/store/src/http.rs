@@ -1,7 +1,7 @@
-//! The HTTP client under `object_store`: hyper's pool of connections, which costs less to build than `reqwest`.
+//! The HTTP client for `object_store`. It uses hyper's connection pool, which compiles faster than `reqwest`.
 //!
-//! It follows no redirect, so a signed request reaches nobody else. Every answer but a success becomes a [`Failure`],
-//! because `object_store` would keep only its text.
+//! The client follows no redirects, so a signed request never reaches another server. Every response with an
+//! error status becomes a [`RequestFailure`], because `object_store` would preserve only its text.
 
 use crate::READ_BYTES_MAX;
 use crate::connect::Connector;
@@ -21,14 +21,16 @@ use std::pin::Pin;
 use std::time::Duration;
 
 const AGENT: &str = concat!("highwater/", env!("CARGO_PKG_VERSION"));
-/// Amazon closes a connection after 20 idle seconds. Closing it first spares a request that race.
+/// How long an idle connection stays in the pool. Amazon closes a connection after 20 idle seconds, and closing
+/// it earlier avoids a race with a new request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
-/// How much of an error's body is read.
+/// The maximum number of bytes to read from the body of an error response.
 const ERROR_BYTES_MAX: usize = 64 << 10;
-/// What each connection may buffer. A pool of connections with hyper's default would hold megabytes.
+/// The maximum buffer size of each connection. With hyper's default, the pool would use megabytes.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
 
-/// The header `Content-MD5` of a request. `object_store` cannot send it, and S3 does not need it signed.
+/// A request extension that carries the `Content-MD5` header. `object_store` cannot send this header, and S3
+/// does not require it to be signed.
 #[derive(Clone, Debug)]
 pub(crate) struct ContentMd5(pub(crate) HeaderValue);
 
@@ -53,7 +55,7 @@ impl Http {
         if let Some(ContentMd5(digest)) = request.extensions().get().cloned() {
             request.headers_mut().insert("content-md5", digest);
         }
-        // hyper leaves out the length of an empty body, and the servers that hand out keys demand it.
+        // hyper omits the length of an empty body, but credential services require it.
         if request.method() == Method::PUT && request.body().content_length() == 0 {
             request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
@@ -66,11 +68,11 @@ impl Http {
             let body = Limited::new(body, ERROR_BYTES_MAX).collect().await;
             let body = body.map(|collected| collected.to_bytes()).unwrap_or_default();
             let answer = Answer::new(&head, &String::from_utf8_lossy(&body));
-            // `object_store` repeats an interrupted request if that is safe.
+            // `object_store` retries an interrupted request if that is safe.
             let kind = if answer.may_pass() { HttpErrorKind::Interrupted } else { HttpErrorKind::Unknown };
             return Err(HttpError::new(kind, Failure::answered(server, answer)));
         }
-        // `object_store` allocates as much as a listing says that it has.
+        // `object_store` allocates the declared length of a listing response in advance.
         if body.size_hint().lower() > READ_BYTES_MAX {
             let why =
                 format!("the answer has {} bytes, more than Highwater writes", body.size_hint().lower());

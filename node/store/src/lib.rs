@@ -1,12 +1,14 @@
-//! The real object stores behind [`Store`]: a directory, S3 and what speaks it, Google Cloud Storage and Azure.
+//! The production implementations of [`Store`]: a directory, S3 and S3-compatible servers, Google Cloud Storage
+//! and Azure.
 //!
 //! ```text
 //! open ─┬─ directory                                   files, synced
 //!       └─ cloud ── object_store ── http ── connect    signed requests; `failure` names what went wrong
 //! ```
 //!
-//! Each store has a small runtime of its own, so any executor can poll its futures, and dropping a future cancels
-//! its request. A store retries once; after that the caller decides. No error shows a key.
+//! Each store has its own small runtime, so any executor can poll its futures, and dropping a future cancels
+//! its request. A store retries a request once, and leaves further retries to the caller. Error messages never
+//! contain credentials.
 
 #![forbid(unsafe_code)]
 
@@ -26,25 +28,27 @@ use location::Location;
 use providers::Environment;
 use std::sync::Arc;
 
-/// The most bytes that one read returns. Highwater writes no larger object, and a foreign one must not fill the memory.
+/// The maximum number of bytes that one read returns. Highwater writes no larger object, and the limit keeps an
+/// object from another writer from exhausting memory.
 const READ_BYTES_MAX: u64 = 1 << 30;
 
-/// Opens the store that `settings` name. It checks the settings, but sends no request and writes nothing.
+/// Opens the object store that `settings` describe. Validates the settings, but sends no request and writes
+/// nothing.
 ///
 /// # Errors
 ///
-/// If a setting cannot be right, whatever the store would say.
+/// Fails if a setting is invalid in a way that can be detected without contacting the store.
 pub fn open(settings: &StoreSettings) -> Result<Arc<dyn Store>, StoreError> {
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     open_with(settings, variables)
 }
 
-/// As [`open`], with these variables in place of the process's environment.
+/// Like [`open`], but uses `variables` instead of the process's environment variables.
 ///
 /// # Errors
 ///
-/// As [`open`].
+/// Fails in the same cases as [`open`].
 pub fn open_with(
     settings: &StoreSettings,
     variables: impl IntoIterator<Item = (String, String)>,
@@ -56,12 +60,12 @@ pub fn open_with(
     }
 }
 
-/// An error that lasts until somebody changes a setting or the store.
+/// Creates a permanent store error, which persists until an operator changes a setting or the store.
 fn refused(message: impl Into<String>) -> StoreError {
     StoreError::new(StoreErrorKind::Refused, message)
 }
 
-/// An error that may pass by itself.
+/// Creates a transient store error, after which a retry may succeed.
 fn unavailable(message: impl Into<String>) -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, message)
 }

@@ -1,4 +1,4 @@
-//! What the URL of a store names, as people type it.
+//! Parses the URL of an object store into a directory path or a bucket location.
 
 use crate::refused;
 use highwater_tier::store::StoreError;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 const FORMS: &str = "file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 
-/// Whose protocol a store speaks.
+/// The cloud provider whose API an object store implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Provider {
     S3,
@@ -15,24 +15,24 @@ pub(crate) enum Provider {
     Azure,
 }
 
-/// A place in a bucket.
+/// The location of a store in a cloud bucket: the provider, the bucket's name and a prefix for object names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bucket {
     pub(crate) provider: Provider,
     pub(crate) name: String,
-    /// Empty, or with a slash at its end.
+    /// The prefix of all object names in the bucket. It is empty or ends with a slash.
     pub(crate) prefix: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Location {
-    /// An absolute path.
+    /// A directory store at this absolute path.
     Directory(PathBuf),
     Bucket(Bucket),
 }
 
 impl Location {
-    /// `home` is what `~` stands for.
+    /// Parses a store's URL or directory path. `home` is the directory to which `~` expands.
     pub(crate) fn parse(url: &str, home: Option<&str>) -> Result<Self, StoreError> {
         let url = url.trim();
         if is_path(url) {
@@ -58,7 +58,7 @@ impl Location {
             ("s3" | "s3a", Some(rest)) => bucket(Provider::S3, rest),
             ("gs" | "gcs", Some(rest)) => bucket(Provider::Google, rest),
             ("az" | "azure", Some(rest)) => bucket(Provider::Azure, rest),
-            // These messages leave out the URL: a link that was copied from a console may hold a token.
+            // These messages omit the URL, because a link copied from a cloud console may contain a token.
             ("http" | "https", _) => Err(refused(
                 "the store's URL names a server: put that into highwater.tiering.endpoint, and write \
                  s3://BUCKET/PREFIX as the URL",
@@ -104,7 +104,7 @@ fn bucket(provider: Provider, rest: &str) -> Result<Location, StoreError> {
     Ok(Location::Bucket(Bucket { provider, name: name.to_owned(), prefix }))
 }
 
-/// Whether `text` can be a part of a host's name or of a path as it is.
+/// Whether `text` can be used in a host name or a URL path without escaping.
 pub(crate) fn is_plain_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))

@@ -1,7 +1,8 @@
-//! Sets `object_store` up for each provider: the server, and where the keys come from.
+//! Configures `object_store` for each cloud provider: the endpoint and the source of credentials.
 //!
-//! Keys in the settings are the only ones that count. Without them the provider's usual variables do. The metadata
-//! service of a machine is asked last, and only for the provider's own servers: nobody else may get what it hands out.
+//! Credentials in the settings take precedence over all others. Without them, the provider's usual environment
+//! variables apply. The instance metadata service is the last resort, and is used only for the provider's own
+//! endpoints, so that its credentials never reach another server.
 
 use crate::failure::{Context, Secrets};
 use crate::http::Http;
@@ -22,15 +23,16 @@ use std::time::Duration;
 use url::Url;
 
 const KEY_SETTINGS: &str = "highwater.tiering.access.key.id and highwater.tiering.secret.access.key";
-/// A key file of Google has about 2 KB.
+/// The maximum number of bytes read from a Google service account key file, which typically has about 2 KB.
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What a bucket's client can do.
+/// The `object_store` traits that the client of a bucket must implement.
 pub(crate) trait Client: ObjectStore + PaginatedListStore {}
 
 impl<T: ObjectStore + PaginatedListStore> Client for T {}
 
-/// The variables of the environment, without empty ones and without the line end that secrets from files bring along.
+/// The environment variables for configuring a store. Empty values are omitted, and values are trimmed, because
+/// secrets read from files often end with a newline.
 pub(crate) struct Environment(BTreeMap<String, String>);
 
 impl Environment {
@@ -47,7 +49,7 @@ impl Environment {
         names.iter().find_map(|name| self.get(name))
     }
 
-    /// The variables that begin with `prefix` and are options of `object_store`.
+    /// Returns the variables that start with `prefix` and name a configuration key of `object_store`.
     fn options<Key: std::str::FromStr>(&self, prefix: &str) -> Vec<(Key, &str)> {
         let own = self.0.iter().filter(|(name, _)| name.starts_with(prefix));
         own.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value.as_str())))
@@ -55,7 +57,7 @@ impl Environment {
     }
 }
 
-/// What the three providers are built from.
+/// The inputs from which the client for any of the three cloud providers is built.
 pub(crate) struct Setup<'a> {
     pub(crate) bucket: &'a Bucket,
     pub(crate) settings: &'a StoreSettings,
@@ -93,7 +95,7 @@ impl Setup<'_> {
         let mut endpoint = Endpoint::parse(own_endpoint.unwrap_or(&amazons))?;
         let is_amazon =
             [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|end| endpoint.server.ends_with(end));
-        // Amazon's certificate does not cover a bucket with a dot as a part of the host's name.
+        // Amazon's certificate does not cover a host name that includes a bucket name with a dot.
         let is_path_style =
             settings.is_path_style.unwrap_or(own_endpoint.is_some() || bucket.name.contains('.'));
         if !is_path_style {
@@ -102,7 +104,7 @@ impl Setup<'_> {
         }
         let (mut builder, keys_from) = self.s3_keys(is_amazon)?;
         if is_amazon {
-            // Other stores refuse this header, or ignore it.
+            // Other stores reject or ignore this header.
             builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
         }
         if let Some(key) = &settings.kms_key_id {
@@ -114,9 +116,9 @@ impl Setup<'_> {
             .with_region(region)
             .with_config(AmazonS3ConfigKey::S3Endpoint, &endpoint.url)
             .with_virtual_hosted_style_request(!is_path_style)
-            // SHA-256 of each piece would cost more CPU than producing its records.
+            // Computing the SHA-256 of each chunk would cost more CPU than producing its records.
             .with_unsigned_payload(true)
-            // Deleting many objects at once needs a checksum on which stores disagree.
+            // Bulk deletion requires a checksum, and stores disagree about which one.
             .with_disable_bulk_delete(true)
             .with_retry(one_retry())
             .with_http_connector(self.http.clone())
@@ -241,7 +243,7 @@ impl Setup<'_> {
     fn context(&self, endpoint: Endpoint, keys_from: &'static str) -> Context {
         let variables = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"];
         let of_variables = variables.iter().filter_map(|name| self.environment.get(name));
-        // The id, too: people swap the two.
+        // Redact the key id too, because users sometimes swap the id and the secret.
         let of_settings = [&self.settings.secret_access_key, &self.settings.access_key_id];
         let secrets = of_settings.into_iter().filter_map(Option::as_deref).chain(of_variables);
         Context {
@@ -253,12 +255,14 @@ impl Setup<'_> {
     }
 }
 
-/// The second attempt gets past a connection that the server has just closed. Callers have their own backoff.
+/// Returns a retry policy with a single retry, which covers a connection that the server has just closed.
+/// Callers apply their own backoff.
 fn one_retry() -> RetryConfig {
     RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() }
 }
 
-/// `object_store` panics on a value that cannot be in a header.
+/// Checks that the setting `name` has a value that is valid in an HTTP header. `object_store` panics on an
+/// invalid value.
 pub(crate) fn check_header(name: &str, value: &str) -> Result<(), StoreError> {
     if value.chars().all(|c| c.is_ascii_graphic()) {
         return Ok(());
@@ -266,7 +270,8 @@ pub(crate) fn check_header(name: &str, value: &str) -> Result<(), StoreError> {
     Err(refused(format!("{name} has a blank, a line break or a character that is not ASCII")))
 }
 
-/// The text of a service account's key, which is given as such or by its path.
+/// Returns the JSON key of a Google service account. `credentials` is either the JSON itself or the path of a
+/// file that contains it.
 fn google_key(credentials: &str) -> std::io::Result<String> {
     if credentials.starts_with('{') {
         return Ok(credentials.to_owned());
@@ -276,16 +281,17 @@ fn google_key(credentials: &str) -> std::io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// A checked URL of a server.
+/// The validated URL of an object store's server.
 struct Endpoint {
-    /// Without a slash at its end.
+    /// The URL, without a trailing slash.
     url: String,
-    /// Host and port, as requests have them.
+    /// The host and port, as they appear in request URIs.
     server: String,
 }
 
 impl Endpoint {
-    /// `object_store` panics unless both `url` and `http` take it.
+    /// Parses an `http` or `https` URL without user, query or fragment. Both the `url` and the `http` crate
+    /// must accept the URL, or `object_store` would panic.
     fn parse(text: &str) -> Result<Self, StoreError> {
         let is_plain = |url: &Url| {
             let has_more = !url.username().is_empty()

@@ -1,4 +1,4 @@
-//! `highwater.tiering.proxy`: connections to the store go through a tunnel (HTTP CONNECT).
+//! Tunnels connections to the object store through the HTTP CONNECT proxy that `highwater.tiering.proxy` names.
 
 use crate::failure::causes;
 use crate::refused;
@@ -17,19 +17,20 @@ use url::Url;
 #[derive(Clone, Debug)]
 pub(crate) struct Proxy {
     tunnel: Tunnel<HttpConnector>,
-    /// Host and port.
+    /// The proxy's host and port, for error messages.
     server: String,
-    /// The host of the store, if the settings name one.
+    /// The object store's host, if the settings name an endpoint.
     store_host: Option<String>,
 }
 
-/// A proxy that cannot be reached, or refuses the tunnel.
+/// The error for a proxy that is unreachable or rejects the tunnel.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct ProxyFailure(String);
 
 impl Proxy {
-    /// The error does not show the setting, which may have a password.
+    /// Parses the value of `highwater.tiering.proxy`. The error does not quote the value, which may contain a
+    /// password.
     pub(crate) fn new(setting: &str, endpoint: Option<&str>, tcp: HttpConnector) -> Result<Self, StoreError> {
         let wrong =
             || refused("highwater.tiering.proxy takes http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
@@ -48,7 +49,9 @@ impl Proxy {
         Ok(Self { tunnel, server, store_host })
     }
 
-    /// The services that hand out a machine's keys speak plain HTTP, and answer only the machine itself.
+    /// Whether a connection to `uri` goes through the proxy, as those to the store and all HTTPS connections
+    /// do. Instance metadata services use plain HTTP and respond only to the machine itself, so they bypass the
+    /// proxy.
     pub(crate) fn carries(&self, uri: &Uri) -> bool {
         let is_store = self
             .store_host
@@ -58,7 +61,7 @@ impl Proxy {
     }
 
     pub(crate) async fn connect(mut self, uri: &Uri) -> Result<TcpStream, ProxyFailure> {
-        // The tunnel takes 443 for every URL without a port.
+        // `Tunnel` assumes port 443 for every URL without a port.
         let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
         let target = format!("http://{}:{port}", uri.host().unwrap_or_default())
             .parse()

@@ -1,4 +1,4 @@
-//! The threads on which a store works.
+//! The dedicated tokio runtime on which an object store runs its requests.
 
 use crate::unavailable;
 use highwater_tier::store::{Pending, StoreError};
@@ -7,14 +7,15 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
-/// One thread encrypts an upload while the other serves reads.
+/// The number of worker threads: one can encrypt an upload while the other serves reads.
 const WORKERS: usize = 2;
-/// Threads for files and for looking up names. They start when they are needed.
+/// The maximum number of threads for file I/O and DNS lookups. They start on demand.
 const BLOCKING_THREADS_MAX: usize = 16;
-/// Ends a request whose caller has no limit of its own.
+/// The timeout for a request to a bucket, as a backstop for callers without their own timeout.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// Runs a store's work. Its threads end with the last clone and the last pending request.
+/// A handle to the runtime that runs a store's requests. The runtime shuts down when the last clone and the
+/// last pending request are dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Runner {
     handle: Handle,
@@ -25,7 +26,8 @@ pub(crate) struct Runner {
 struct Threads(Option<Runtime>);
 
 impl Drop for Threads {
-    /// A plain drop would wait for the threads, which panics inside of another runtime.
+    /// Shuts the runtime down in the background. A plain drop would wait for its threads, which panics inside
+    /// another runtime.
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -33,7 +35,7 @@ impl Drop for Threads {
     }
 }
 
-/// A task that is cancelled when nobody waits for it, so that it lets go of its bytes.
+/// A task handle that aborts the task when dropped, so that an abandoned request releases its buffers.
 struct Owned<T>(JoinHandle<T>);
 
 impl<T> Drop for Owned<T> {
@@ -54,7 +56,8 @@ impl Runner {
         Ok(Self { handle: runtime.handle().clone(), threads: Arc::new(Threads(Some(runtime))) })
     }
 
-    /// Runs a request.
+    /// Spawns a request on the store's runtime, with `REQUEST_TIMEOUT` as its timeout. Dropping the returned
+    /// future cancels the request.
     pub(crate) fn run<T: Send + 'static>(&self, work: Pending<T>) -> Pending<T> {
         self.wait_for(self.handle.spawn(async move {
             tokio::time::timeout(REQUEST_TIME_MAX, work).await.unwrap_or_else(|_| {
@@ -63,7 +66,7 @@ impl Runner {
         }))
     }
 
-    /// Runs work that waits for files.
+    /// Runs blocking file I/O on the runtime's blocking threads.
     pub(crate) fn run_blocking<T: Send + 'static>(
         &self,
         work: Box<dyn FnOnce() -> Result<T, StoreError> + Send>,

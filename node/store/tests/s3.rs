@@ -1,6 +1,8 @@
-//! The client against a real S3 server on loopback. `.ci/object-store` starts one and sets the variables.
+//! Tests the bucket client against a real S3 server on loopback. `.ci/object-store` starts the server and sets
+//! the environment variables.
 //!
-//! With `STORE_SCHEME=az` the contract runs against an emulator of Azure, whose account and key the same variables hold.
+//! With `STORE_SCHEME=az`, the contract tests run against an Azure emulator, and the same variables hold its
+//! account and key.
 
 #[path = "store/contract.rs"]
 mod contract;
@@ -41,7 +43,7 @@ fn a_wrong_key_or_bucket_is_named() {
         ),
         (StoreSettings { url: "s3://no-such-bucket".into(), ..settings() }, "has no bucket no-such-bucket"),
     ] {
-        let store = highwater_store::open(&settings).expect("only the server can tell");
+        let store = highwater_store::open(&settings).expect("only the server can detect the wrong setting");
         let error = wait(store.list("claims/", None)).expect_err("a setting is wrong");
         assert_eq!(error.kind, StoreErrorKind::Refused, "{error}");
         assert!(error.message.contains(words) && !error.message.contains("hunter2"), "{error}");

@@ -1,4 +1,5 @@
-//! What every store must do. The tests of the directory and those against real servers share it.
+//! The contract that every `Store` must satisfy. The tests of the directory store and the tests against real
+//! servers share it.
 
 use bytes::Bytes;
 use highwater_tier::store::{LISTED_MAX, Pending, Store, StoreError, StoreErrorKind};
@@ -6,7 +7,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-/// Waits for a request without any runtime, which a store's futures must allow.
+/// Blocks until a store request completes. Uses no async runtime, which verifies that a store's futures need
+/// none.
 pub(crate) fn wait<T>(mut request: Pending<T>) -> Result<T, StoreError> {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -24,7 +26,7 @@ pub(crate) fn wait<T>(mut request: Pending<T>) -> Result<T, StoreError> {
 }
 
 pub(crate) fn put(store: &dyn Store, name: &str, body: &'static str) {
-    wait(store.put(name, vec![body.into()])).expect("the store takes an object");
+    wait(store.put(name, vec![body.into()])).expect("the write succeeds");
 }
 
 pub(crate) fn names(store: &dyn Store, prefix: &str, after: Option<&str>) -> Vec<String> {
@@ -36,7 +38,7 @@ pub(crate) fn kind<T>(outcome: Result<T, StoreError>) -> Option<StoreErrorKind> 
     outcome.err().map(|error| error.kind)
 }
 
-/// Checks an empty store, and leaves it empty.
+/// Runs all contract checks against an empty store, and leaves the store empty.
 pub(crate) fn check(store: &dyn Store) {
     reads_give_what_was_written(store);
     one_of_many_writers_gets_a_new_name(store);

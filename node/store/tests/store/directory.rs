@@ -1,3 +1,5 @@
+//! Tests of the directory store: the store contract, unmounted file systems, crash leftovers and invalid names.
+
 use crate::contract::{self, kind, names, put, wait};
 use highwater_core::config::StoreSettings;
 use highwater_tier::store::{Store, StoreErrorKind};
@@ -98,7 +100,7 @@ fn no_name_leads_out_of_the_directory() {
 #[test]
 fn a_file_in_place_of_the_directory_is_refused() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let error = wait(open(file.path()).list("claims/", None)).expect_err("it is no directory");
+    let error = wait(open(file.path()).list("claims/", None)).expect_err("the root is not a directory");
     assert_eq!(error.kind, StoreErrorKind::Refused, "{error}");
     assert!(error.message.contains(&*file.path().to_string_lossy()), "{error}");
 }

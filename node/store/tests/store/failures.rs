@@ -1,3 +1,5 @@
+//! Tests the bucket client's requests and error messages against loopback servers with scripted responses.
+
 use crate::contract::{kind, put, wait};
 use crate::server::{Server, answer};
 use highwater_core::config::StoreSettings;
@@ -22,7 +24,7 @@ fn open(settings: &StoreSettings) -> Arc<dyn Store> {
 }
 
 fn failure_of_read(settings: &StoreSettings) -> StoreError {
-    let error = wait(open(settings).get("claims/0", None)).expect_err("the server gives no object");
+    let error = wait(open(settings).get("claims/0", None)).expect_err("the server returns no object");
     assert!(!error.message.contains(SECRET) && !error.message.contains('\n'), "{error}");
     error
 }
@@ -80,7 +82,7 @@ fn a_certificate_counts_only_if_it_is_trusted() {
     assert!(error.kind == Refused && error.message.contains("highwater.tiering.ca.file"), "{error:?}");
 
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, format!("\u{feff}{}", certificate.replace('\n', "\r\n"))).expect("it is ours");
+    std::fs::write(&file, format!("\u{feff}{}", certificate.replace('\n', "\r\n"))).expect("the temporary file is writable");
     let trusting = StoreSettings { ca_file: Some(file.path().display().to_string()), ..settings(&server) };
     assert_eq!(wait(open(&trusting).put("piece", vec![vec![7; 1 << 20].into()])), Ok(()));
 }
@@ -204,7 +206,7 @@ fn a_server_that_asks_for_a_digest_gets_one_from_then_on() {
 #[test]
 fn a_server_without_conditional_writes_is_named() {
     let server = Server::answering(answer(501, "", &error_xml("NotImplemented")));
-    let error = wait(open(&settings(&server)).put_new("a", "b".into())).expect_err("it is refused");
+    let error = wait(open(&settings(&server)).put_new("a", "b".into())).expect_err("the write is rejected");
     assert!(error.kind == Refused && error.message.contains("no conditional writes"), "{error}");
 }
 
@@ -219,7 +221,7 @@ fn the_key_applies_to_all_objects_and_the_class_to_pieces() {
     assert!(highwater_store::open_with(&of_class("DEEP_ARCHIVE"), []).is_err());
     let store = open(&of_class("STANDARD_IA"));
     for name in ["a.piece", "a.list"] {
-        wait(store.put(name, vec!["b".into()])).expect("the server takes it");
+        wait(store.put(name, vec!["b".into()])).expect("the upload succeeds");
     }
     let have =
         |header: &str| Vec::from_iter(server.requests.lock().iter().map(|(_, head)| head.contains(header)));

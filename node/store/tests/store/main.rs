@@ -1,4 +1,4 @@
-//! The directory store, and the client of buckets against servers with scripted answers on loopback.
+//! Tests of the directory store, and of the bucket client against loopback servers with scripted responses.
 
 mod contract;
 mod directory;

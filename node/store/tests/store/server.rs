@@ -1,4 +1,4 @@
-//! A server on loopback that gives every request the same answer.
+//! An HTTP test server on loopback that sends the same response to every request.
 
 use highwater_core::sync::Mutex;
 use rustls::pki_types::PrivateKeyDer;
@@ -10,11 +10,12 @@ use std::thread;
 
 pub(crate) struct Server {
     pub(crate) endpoint: String,
-    /// The head of each request in small letters, with the number of its connection.
+    /// The received requests: for each, the index of its connection, and its request line and headers in lower
+    /// case.
     pub(crate) requests: Arc<Mutex<Vec<(usize, String)>>>,
 }
 
-/// An answer with the headers in `more`, each with its line end.
+/// Formats an HTTP response. `extra_headers` contains header lines, each ending with CRLF.
 pub(crate) fn answer(status: u16, more: &str, body: &str) -> String {
     format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{more}\r\n{body}", body.len())
 }
@@ -24,7 +25,8 @@ impl Server {
         Self::start(answer, None)
     }
 
-    /// Also returns its certificate in PEM.
+    /// Starts a server that uses TLS with a self-signed certificate. Returns the server and the certificate in
+    /// PEM format.
     #[allow(deprecated, reason = "the store's client uses ring, too")]
     pub(crate) fn with_tls(answer: String) -> (Self, String) {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
@@ -66,7 +68,7 @@ impl<T: Read + Write> Socket for T {}
 
 fn serve(socket: &mut dyn Socket, answer: &str, note: &dyn Fn(String)) -> io::Result<()> {
     let mut socket = BufReader::new(socket);
-    // A method begins with a letter, and a handshake of TLS does not.
+    // An HTTP method starts with a capital letter, and a TLS handshake does not.
     while socket.fill_buf()?.first().is_some_and(u8::is_ascii_uppercase) {
         let mut head = String::new();
         while socket.read_line(&mut head)? > 2 {}
