@@ -1,4 +1,5 @@
-//! The active controller writes the committed metadata to the store ([`highwater_tier::backup`]).
+//! The active controller's task that backs up the committed metadata to the object store
+//! ([`highwater_tier::backup`]).
 
 use super::duties::Duties;
 use highwater_core::metadata::{MetadataImage, Plan};
@@ -10,28 +11,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How often the controller looks whether a backup is due, unless the interval is shorter.
+/// How often the controller checks whether a metadata backup is due, unless the backup interval is shorter.
 const TICK: Duration = Duration::from_secs(1);
 const TICK_MIN: Duration = Duration::from_millis(50);
 
-/// How current the backups are.
+/// The freshness of the metadata backups, as the active controller sees it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackupStatus {
-    /// When this controller wrote its last one.
+    /// The time at which this controller wrote its last metadata backup.
     pub written_at: Option<Timestamp>,
-    /// Since when the metadata have changes that no backup has. `None` while the last one is current.
+    /// The time since which the metadata has had changes that are in no backup. `None` while the last backup is
+    /// up to date.
     pub behind_since: Option<Instant>,
 }
 
-/// What the active controller has written.
+/// The active controller's record of the last metadata backup that it wrote.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     schedule: Schedule,
-    /// When the last backup was written or read again.
+    /// The time at which the last backup was written or last verified by reading it back.
     checked_at: Instant,
 }
 
-/// Writes backups whenever this node is the active controller.
+/// Runs forever, and writes metadata backups whenever this node is the active controller.
 pub(super) async fn write_backups(duties: Duties) {
     loop {
         let tick = duties.view.broker_config().tiering.backup_interval.clamp(TICK_MIN, TICK);
@@ -40,9 +42,11 @@ pub(super) async fn write_backups(duties: Duties) {
     }
 }
 
-/// Writes a backup without waiting for the interval. Whether the store has the present metadata then.
+/// Writes a metadata backup without waiting for the backup interval. Returns whether the store then contains
+/// the current metadata.
 pub(super) async fn write_now(duties: &Duties) -> bool {
-    // Another broker may have seen a pointer that is not applied here yet.
+    // Commit an empty plan first: another broker may have seen a manifest pointer that this node has not
+    // applied yet.
     let (send, applied) = oneshot::channel();
     let nothing = |_: &_| Plan { records: Vec::new(), response: () };
     duties.controller.submit_for_client(nothing, move |outcome| _ = send.send(outcome.is_ok()));
@@ -50,13 +54,15 @@ pub(super) async fn write_now(duties: &Duties) -> bool {
         && Writer { duties, written: &mut *duties.bucket.written.lock().await }.turn(true).await
 }
 
+/// Writes metadata backups while it holds the lock on the `BackupWriterState`.
 struct Writer<'a> {
     duties: &'a Duties,
     written: &'a mut Written,
 }
 
 impl Writer<'_> {
-    /// Whether the last backup is current afterwards.
+    /// Writes a backup if the metadata has changed and the interval has passed; `is_urgent` ignores the
+    /// interval. Returns whether the last backup is up to date afterwards.
     async fn turn(&mut self, is_urgent: bool) -> bool {
         let bucket = self.duties.bucket.clone();
         if !self.duties.controller.is_active() {
@@ -66,7 +72,7 @@ impl Writer<'_> {
         }
         let (now, image) = (self.duties.clock().now(), self.duties.view.image());
         let Some((store, generation)) = bucket.store().zip(bucket.generation()) else {
-            // The next store may be another one.
+            // The next configured store may be a different one, so forget the last backup.
             self.written.schedule = Schedule::default();
             bucket.backups.lock().behind_since.get_or_insert(now.mono);
             return false;
@@ -87,9 +93,9 @@ impl Writer<'_> {
         if !self.written.schedule.is_due(now, interval, generation, &image) {
             return false;
         }
-        // The bucket's alarm tells of a failure, and the next turn tries again.
+        // The bucket's alarm reports a failure, and the next tick retries.
         if let Ok(Some(name)) = self.write(&*store, generation, image, now.wall).await {
-            tracing::debug!(%name, "a backup of the metadata is written");
+            tracing::debug!(%name, "wrote a metadata backup");
             self.written.schedule.written(now.mono, name);
             self.written.checked_at = now.mono;
             *bucket.backups.lock() = BackupStatus { written_at: Some(name.time), behind_since: None };
@@ -98,7 +104,8 @@ impl Writer<'_> {
         false
     }
 
-    /// Writes a backup, unless the cluster was overtaken or the node stops.
+    /// Writes a metadata backup and returns its name. Returns `None` if this cluster has lost the lease or the
+    /// ownership of the store, or if the node is stopping.
     async fn write(
         &self,
         store: &dyn Store,
@@ -114,7 +121,8 @@ impl Writer<'_> {
             self.duties.bucket.look_again();
             return Ok(None);
         }
-        // Large metadata would keep a thread that serves clients for many milliseconds.
+        // Encode on a background worker: large metadata would block a thread that serves clients for many
+        // milliseconds.
         let (send, encoded) = oneshot::channel();
         self.duties.jobs.submit(move || drop(send.send(backup::encode(generation, &image, now))));
         let Ok((name, bytes)) = encoded.await else { return Ok(None) };
@@ -122,7 +130,8 @@ impl Writer<'_> {
         Ok(Some(name))
     }
 
-    /// A quiet cluster has only one backup left, and nothing else would notice its loss.
+    /// Reads the last backup back, and schedules a new one if it is missing or damaged. An idle cluster retains
+    /// only one backup, and nothing else would detect its loss.
     async fn check_last(&mut self, store: &dyn Store) {
         let Some(name) = self.written.schedule.last() else { return };
         self.written.checked_at = self.duties.clock().mono();
@@ -130,7 +139,7 @@ impl Writer<'_> {
             Ok(_) => {}
             Err(BackupError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!("{error}; the controller writes a new one");
+                tracing::warn!("{error}; the controller will write a new backup");
                 self.duties.bucket.count_damage();
                 self.written.schedule = Schedule::default();
             }

@@ -1,7 +1,8 @@
-//! The shell around the node's [cold reads](highwater_tier::cold): their lock, their requests to the store, and their timer.
+//! The shell around the node's [cold read machine](highwater_tier::cold): its lock, its requests to the object
+//! store, and its timer.
 //!
-//! Readers call the machine with a fetch's lock held, and a wake needs that lock. So they only ring, and one task carries out
-//! all effects.
+//! Readers call the machine while they hold a fetch's lock, and waking a fetch needs the same lock. So readers
+//! only notify a single task, which carries out all effects.
 
 use super::cold_answers::Unsent;
 use crate::forward::Responder;
@@ -19,30 +20,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Once no read has got memory for so long, the clients whose answers are as old lose their connections.
+/// When no cold read has obtained memory for this long, the node closes the connections whose responses have
+/// been unsent for at least as long.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// Reads records that only the object store has, for all partitions of a node.
+/// Reads records that exist only in the object store (cold reads), for all partitions of a node.
 #[derive(Debug)]
 pub struct ColdReader {
     clock: Clock,
     inner: Mutex<Inner>,
-    /// The task has something to do.
+    /// Wakes the `run` task when the machine has new effects or an earlier timeout.
     news: Notify,
     unsent: Unsent,
-    /// Checks what the store has sent. That takes time for every byte, which no client is to wait for.
+    /// The worker that verifies data received from the store. Verification takes time per byte, and must not
+    /// delay other clients.
     checks: Arc<Jobs>,
 }
 
 #[derive(Debug)]
 struct Inner {
     reads: ColdReads,
-    /// When the task wakes by itself.
+    /// The deadline of the `run` task's timer, or `None` if no timer is set.
     wakes_at: Option<Instant>,
 }
 
 impl ColdReader {
-    /// Nothing is loaded until [`run`] runs.
+    /// Creates the node's cold reader. It loads nothing until the [`run`] task has started.
     pub(crate) fn new(clock: Clock, config: &TieringConfig) -> Arc<Self> {
         let inner = Mutex::new(Inner { reads: ColdReads::new(ColdSettings::of(config)), wakes_at: None });
         Arc::new(Self {
@@ -54,17 +57,18 @@ impl ColdReader {
         })
     }
 
-    /// The worker for the checks, which the node has to start.
+    /// Returns the worker that verifies downloaded data. The node must start it.
     pub(crate) const fn checks(&self) -> &Arc<Jobs> {
         &self.checks
     }
 
-    /// What an operator sees of cold reads.
+    /// Returns the cold read statistics for operators.
     pub fn figures(&self) -> ColdFigures {
         self.inner.lock().reads.figures()
     }
 
-    /// Takes a step under the machine's lock. No other lock is taken under it.
+    /// Runs `step` on the cold read machine under its lock, and wakes the `run` task if necessary. No other
+    /// lock may be acquired inside `step`.
     pub(crate) fn with<T>(&self, step: impl FnOnce(&mut ColdReads, Instant) -> T) -> T {
         let mut inner = self.inner.lock();
         let result = step(&mut inner.reads, self.clock.mono());
@@ -78,7 +82,8 @@ impl ColdReader {
         result
     }
 
-    /// The cold records of an answer are about to leave: see [`Unsent`].
+    /// Starts to track a response with cold records that is about to be sent, so that a client that does not
+    /// read it can be disconnected. See [`UnsentResponses`].
     pub(crate) fn hand_out<'a>(&self, to: &Responder, records: impl Iterator<Item = &'a mut Bytes>) {
         let mut records = records.filter(|bytes| !bytes.is_empty()).peekable();
         if records.peek().is_some()
@@ -88,14 +93,16 @@ impl ColdReader {
         }
     }
 
-    /// Takes memory back from clients that do not read their answers, if others need it. Returns how many they were.
+    /// Reclaims memory from clients that do not read their responses, if other reads have waited too long for
+    /// it. Returns the number of connections closed.
     fn close_stalled(&self) -> usize {
         let now = self.clock.mono();
         let lacks_memory_for = self.inner.lock().reads.lacks_memory_for(now);
         if lacks_memory_for < STALL_MAX { 0 } else { self.unsent.close_older(now - STALL_MAX) }
     }
 
-    /// Lets time pass. The effects since the last turn, and when the next turn is due.
+    /// Applies `settings` and handles timeouts. Returns the effects produced since the last call, and the next
+    /// deadline.
     fn turn(&self, settings: ColdSettings) -> (Vec<Effect>, Option<Instant>) {
         let mut inner = self.inner.lock();
         let now = self.clock.mono();
@@ -112,7 +119,7 @@ impl ColdReader {
             Some(store) => store.get(&get.object().to_string(), get.range()).await,
             None => Err(StoreError::new(StoreErrorKind::Unavailable, "no object store is set")),
         };
-        // A job that waits must not keep the reader alive, which has the jobs.
+        // The reader owns the job queue, so a queued job must not keep the reader alive.
         let me = Arc::downgrade(&self);
         self.checks.submit(move || {
             let loaded = get.check(answer);
@@ -160,18 +167,19 @@ fn tell_closed(shell: &Shell, connections: usize) {
         tracing::warn!(
             connections,
             suppressed,
-            "closed the connections of consumers that did not take their records from the object store, because others waited \
-             for that memory. They fetch again. highwater.tiering.read.memory.bytes gives more room"
+            "closed the connections of consumers that did not take their records from the object store, because other reads were waiting \
+             for that memory. The consumers will fetch again. Increase highwater.tiering.read.memory.bytes for more memory"
         );
     }
 }
 
-/// A store that fails raises its own alarm. One that is not there cannot.
+/// Logs, with a rate limit, that clients request cold records although no store is configured. A failing store
+/// raises its own alarm, but a missing store cannot.
 fn tell_no_store(shell: &Shell) {
     if let Some(suppressed) = shell.notice_is_due("cold reads without a store".to_owned()) {
         tracing::error!(
             suppressed,
-            "clients ask for records that lie only in the object store, but this broker has none: check highwater.tiering.url"
+            "clients request records that lie only in the object store, but this broker has none: check highwater.tiering.url"
         );
     }
 }
@@ -182,7 +190,7 @@ fn tell_damage(view: &View, Damage { object, first, next, cause }: &Damage) {
     let (first, last) = (first.0, next.0 - 1);
     tracing::error!(
         topic = %topic.name, partition = object.partition.partition.0, %object, first, last, %cause,
-        "an object in the store is damaged or missing: offsets {first} to {last} cannot be read until it is put back. \
-         Reading can go on at offset {next}"
+        "an object in the store is damaged or missing: offsets {first} to {last} cannot be read until it is restored. \
+         Consumers can resume at offset {next}"
     );
 }

@@ -1,7 +1,8 @@
-//! Answers with cold records that their clients have not taken yet.
+//! Tracks fetch responses with cold records that their clients have not read yet.
 //!
-//! Such an answer holds blocks of the cache. A client that has stopped reading would keep them until its connection times out,
-//! and a few such clients would stop all cold reads of the node. So they lose their connections once others wait for long.
+//! Such a response pins blocks of the cache. A client that has stopped reading would pin them until its
+//! connection times out, and a few such clients would block all cold reads of the node. So the node closes
+//! their connections when other reads have waited too long for memory.
 
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
@@ -10,7 +11,7 @@ use highwater_net_tcp::ReplyQueue;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-/// The answers of a node that are on their way out.
+/// A node's responses with cold records that have not been written to their sockets completely.
 #[derive(Default)]
 pub(super) struct Unsent(Mutex<Vec<Weak<Answer>>>);
 
@@ -20,12 +21,13 @@ impl fmt::Debug for Unsent {
     }
 }
 
-/// It lives until its last records are written to the socket.
+/// A fetch response with cold records, which lives until its last records are written to the socket.
 struct Answer {
     since: Instant,
     connection: ReplyQueue,
 }
 
+/// Record bytes that keep their `UnsentResponse` alive until they are dropped.
 struct Records {
     bytes: Bytes,
     _answer: Arc<Answer>,
@@ -38,7 +40,8 @@ impl AsRef<[u8]> for Records {
 }
 
 impl Unsent {
-    /// Notes that an answer with these records leaves now.
+    /// Starts to track a response that is queued on `connection` at `now`, by wrapping each buffer in
+    /// `records`.
     pub(super) fn add<'a>(
         &self,
         now: Instant,
@@ -56,7 +59,8 @@ impl Unsent {
         answers.push(Arc::downgrade(&answer));
     }
 
-    /// Closes the connections whose answers have waited since before `at`. Returns their number.
+    /// Closes the connections whose responses were queued at or before `cutoff`. Returns the number of these
+    /// responses.
     pub(super) fn close_older(&self, at: Instant) -> usize {
         let mut stalled = Vec::new();
         self.0.lock().retain(|answer| match answer.upgrade() {

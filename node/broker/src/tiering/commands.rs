@@ -1,4 +1,4 @@
-//! What the active controller does for `highwater backup` ([`highwater_tier::control`]).
+//! The active controller's handling of the `highwater backup` commands ([`highwater_tier::control`]).
 
 use super::duties::Duties;
 use super::orders::Orders;
@@ -13,11 +13,11 @@ use highwater_tier::upload::Rules;
 use highwater_tier::{backup, lease};
 use std::error::Error;
 
-/// Why a command is refused, for the operator.
+/// The reason why a `highwater backup` command was rejected, as a message for the operator.
 type Refusal = Box<dyn Error + Send + Sync>;
 
 impl Orders {
-    /// Carries out a command.
+    /// Executes a `highwater backup` command on the active controller.
     pub(crate) async fn command(&self, command: Command) -> Result<Answer, Refusal> {
         let (bucket, image) = (&self.duties.bucket, self.duties.view.image());
         if !bucket.is_set() {
@@ -33,13 +33,14 @@ impl Orders {
         }
         match command {
             Command::Status => {
-                // It loads a whole backup, and anybody who may describe the cluster can ask for it.
+                // Serialize status requests: each loads a complete backup, and any principal that may describe
+                // the cluster can send one.
                 let _turn = self.status_turn.lock().await;
                 let status = status(&self.duties, &image).await?;
                 Ok(Answer::Status(Status { missing: self.missing(&image), ..status }))
             }
             Command::BackUp(order) => match bucket.trouble() {
-                // Only an operator ends that.
+                // Waiting is futile, because only an operator can resolve this.
                 Some(why) if bucket.is_taken() => Err(why.into()),
                 Some(why) if !bucket.is_usable() => Ok(Answer::Waiting(why)),
                 _ if bucket.generation().is_none() => {
@@ -57,7 +58,7 @@ async fn status(duties: &Duties, image: &MetadataImage) -> Result<Status, Refusa
     let store = bucket.store().ok_or_else(|| bucket.trouble().unwrap_or_default())?;
     let mut backups = backup::list(&*store).await?;
     let newest = restore::newest_backup(&*store, &backups, None).await?.map(|chosen| chosen.backup);
-    // Another cluster's backup, or a copy's, has none of this one's records.
+    // A backup from another cluster, or from a copy of this one, contains none of this cluster's records.
     let is_ours = |saved: &backup::Backup| {
         is_own_history(image, &saved.image)
             || (bucket.is_usable() && saved.image.store_mark() == image.store_mark())
@@ -89,6 +90,7 @@ async fn status(duties: &Duties, image: &MetadataImage) -> Result<Status, Refusa
     })
 }
 
+/// Returns, for each partition of `topic`, the end offset and time of its last upload according to `image`.
 fn ends_of(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Offset, Timestamp)>> {
     let end = |index| {
         let pointer = image?.pointer(TopicPartition { topic_id: topic.id, partition: index })?;
@@ -97,14 +99,15 @@ fn ends_of(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Offset, 
     topic.partitions.iter().map(|(index, _)| end(*index)).collect()
 }
 
-/// Whether the present metadata have grown from those of a backup.
+/// Whether the `current` metadata descends from the `saved` metadata of a backup.
 fn is_own_history(present: &MetadataImage, saved: &MetadataImage) -> bool {
     let last_token = saved.store_lease().tokens.last();
     saved.store_mark() == present.store_mark()
         && last_token.is_none_or(|token| present.store_lease().tokens.contains(token))
 }
 
-/// The topics of which a backup has records beyond the present pointers.
+/// Returns the names of the user topics for which the backup `saved` has records beyond the `current` manifest
+/// pointers.
 fn topics_ahead(saved: &MetadataImage, present: &MetadataImage) -> Vec<String> {
     let ahead = saved.pointers().filter(|(partition, theirs)| {
         theirs.has_records() && present.pointer(*partition).is_none_or(|ours| ours.end < theirs.end)
@@ -116,6 +119,8 @@ fn topics_ahead(saved: &MetadataImage, present: &MetadataImage) -> Vec<String> {
     names
 }
 
+/// Handles `highwater backup reclaim`: reports who owns the store, and takes ownership if `should_execute` is
+/// set and the newest ownership marker still has the generation `after`.
 async fn reclaim(
     duties: &Duties,
     image: &MetadataImage,
@@ -131,7 +136,7 @@ async fn reclaim(
     let mut found = ownership(duties, &*store, image, newest.as_ref()).await?;
     found.is_settled &= newest.as_ref().is_some_and(|(_, whose)| whose.as_ref() == Some(&owner));
     let present = newest.map(|(generation, _)| generation);
-    // `recover-quorum` without any metadata keeps the cluster's id, and loses its mark.
+    // `recover-quorum` without any metadata preserves the cluster id, but loses the store mark.
     let has_our_id = found.claim.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
     found.was_never_ours =
         !found.is_settled && !has_our_id && !claim::was_ever_of(&*store, &owner, image).await?;
@@ -152,7 +157,8 @@ async fn reclaim(
     take_store(duties, &*store, generation, owner).await
 }
 
-/// Claims the store in a generation that nobody has used.
+/// Takes ownership of the store by writing an ownership marker with the unused `generation`, and commits that
+/// generation to the metadata.
 async fn take_store(
     duties: &Duties,
     store: &dyn Store,
@@ -167,7 +173,7 @@ async fn take_store(
         .commit(|controller| controller.plan_reclaimed(generation))
         .await
         .ok_or("the controller has changed; try again")?;
-    tracing::warn!(generation, "an operator has given the object store back to this cluster");
+    tracing::warn!(generation, "an operator has reclaimed the object store for this cluster");
     Ok(Answer::Owner(Ownership {
         claim: Some((generation, owner.cluster_id)),
         is_settled: true,

@@ -1,5 +1,5 @@
-//! The tasks that a node runs for its store as a whole: it follows the claim, and as the active controller it holds the lease,
-//! writes backups and sweeps.
+//! Starts a node's tasks for the object store as a whole. Every node monitors the ownership marker. The active
+//! controller also holds the lease, writes metadata backups, audits the store and collects garbage.
 
 use super::backups::write_backups;
 use super::bucket::{Bucket, follow_claim};
@@ -17,14 +17,15 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// What these tasks work with.
+/// The handles that a node's object store maintenance tasks share.
 #[derive(Clone, Debug)]
 pub(crate) struct Duties {
     pub(super) bucket: Arc<Bucket>,
     pub(super) view: Arc<View>,
     pub(super) controller: Arc<ControllerCell>,
     pub(super) jobs: Arc<Jobs>,
-    /// Whether the kernel shows that the process before this one wrote to these very files.
+    /// Whether the kernel confirms that the previous process wrote to these same files, which proves that the
+    /// data directory is not a copy.
     pub(super) is_no_copy: bool,
 }
 
@@ -44,7 +45,8 @@ impl Duties {
         }
     }
 
-    /// Starts the tasks. They rest without a timer while no store is set. `random` is drawn anew by each process.
+    /// Spawns the maintenance tasks. They sleep without a timer while no store is configured. `random` must be
+    /// different in each process.
     pub(super) fn start(self, orders: Arc<Orders>, random: [u64; 2]) -> [JoinHandle<()>; 5] {
         [
             tokio::spawn(follow_claim(self.clone(), random[0])),
@@ -55,7 +57,8 @@ impl Duties {
         ]
     }
 
-    /// The answer of a plan once it is committed; `None` if this node is not the active controller.
+    /// Submits `plan` to the controller, and returns its reply once it is committed. Returns `None` if this
+    /// node is not the active controller.
     pub(super) async fn commit<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,

@@ -1,4 +1,5 @@
-//! The active controller deletes what the store no longer needs ([`highwater_tier::garbage`]).
+//! The active controller's tasks that delete unneeded objects from the object store
+//! ([`highwater_tier::garbage`]) and audit the store for lost objects.
 
 use super::duties::Duties;
 use super::orders::Orders;
@@ -10,16 +11,18 @@ use highwater_tier::store::{Store, StoreErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the controller looks whether a sweep is due.
+/// How often the controller checks whether a garbage collection or an audit is due.
 const TICK: Duration = Duration::from_secs(1);
 
-/// A new controller sweeps after this time, and so does one whose last sweep has failed, unless the interval is shorter.
+/// The delay before a new controller's first garbage collection, and before the retry of a failed one, unless
+/// the regular interval is shorter.
 const SOON: Duration = Duration::from_secs(60);
 
-/// The store is searched for lost objects once in so many intervals of the metadata's backups.
+/// The interval between audits of the store for lost objects, as a multiple of the metadata backup interval.
 const BACKUPS_PER_AUDIT: u32 = 30;
 
-/// Has lost objects uploaded again, while this node holds the lease.
+/// Audits the store periodically or on request while this node holds the lease, and has the leaders upload lost
+/// objects again.
 pub(super) async fn run_audits(orders: Arc<Orders>) {
     let (duties, clock) = (&orders.duties, orders.duties.clock().steady());
     let mut audited_at = clock.mono();
@@ -34,10 +37,11 @@ pub(super) async fn run_audits(orders: Arc<Orders>) {
     }
 }
 
-/// Sweeps now and then while this node is the active controller of the cluster that owns the store.
+/// Collects garbage periodically while this node is the active controller of the cluster that owns the store.
 pub(super) async fn run_sweeps(duties: Duties) {
     let clock = duties.clock();
-    // When the last sweep ended, or this node became the one to sweep; and whether that sweep came to its end.
+    // The time at which the last collection ended, or this node became responsible, and whether that collection
+    // completed.
     let mut last: Option<(Instant, bool)> = None;
     let mut told = None;
     loop {
@@ -61,13 +65,14 @@ pub(super) async fn run_sweeps(duties: Duties) {
         if let Some(problem) = &problem
             && told.as_ref() != Some(problem)
         {
-            tracing::warn!("the object store keeps objects that are no longer needed: {problem}");
+            tracing::warn!("failed to delete unneeded objects from the object store: {problem}");
         }
         told = problem;
     }
 }
 
-/// One sweep; `None` without the lease, if another node has become the controller meanwhile, or the delay has changed.
+/// Runs one garbage collection. Returns `None` if this node lacks the lease, or if it stops being the active
+/// controller or the delete delay changes during the run.
 async fn sweep_while_active(
     duties: &Duties,
     store: &dyn Store,
@@ -92,12 +97,13 @@ async fn sweep_while_active(
     }
 }
 
-/// Logs what a sweep has deleted. Returns what it has left undone, unless the bucket tells of that itself.
+/// Logs the number of objects and bytes that a garbage collection deleted. Returns a description of its
+/// failure, if any, unless the bucket already reports that failure.
 fn note(duties: &Duties, outcome: Result<Collected, CollectionError>) -> Option<String> {
     match outcome {
         Ok(Collected { backups, objects, bytes, skipped, first_error, .. }) => {
             if objects > 0 {
-                tracing::info!(objects, bytes, backups, "deleted what the object store no longer needs");
+                tracing::info!(objects, bytes, backups, "deleted unneeded objects from the object store");
             }
             first_error.map(|first| format!("{first} (errors in all: {skipped})"))
         }

@@ -1,4 +1,5 @@
-//! The active controller takes, renews and releases the cluster's [lease](highwater_tier::lease) on the store.
+//! The task with which the active controller acquires, renews and releases the cluster's
+//! [lease](highwater_tier::lease) on the object store.
 
 use super::duties::Duties;
 use highwater_core::ids::LeaderEpoch;
@@ -10,7 +11,8 @@ use highwater_tier::store::{Store, StoreError};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a controller that waits for the lease looks at it, unless renewals are more frequent.
+/// How often a controller that waits for the lease reads it from the store, unless the renewal interval is
+/// shorter.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 const LOST: &str = "nothing is uploaded or deleted: the object store has a lease or a backup that this cluster does not know. \
@@ -23,7 +25,8 @@ const UNREADABLE: &str = "nothing is uploaded or deleted: the lease in the objec
 const CONTESTED: &str = "nothing is deleted from the object store: a second cluster has run on a copy of these disks, with \
     the same highwater.tiering.url. Stop the copy, and run `highwater backup reclaim` on the real cluster";
 
-/// For what a lease is wanted. A change of any of it needs a new term.
+/// The controller epoch, ownership generation and store for which a lease is acquired. A change of any of them
+/// requires a new lease term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Office {
     epoch: LeaderEpoch,
@@ -31,35 +34,47 @@ struct Office {
     place: u32,
 }
 
+/// The progress of this node towards holding the store's lease.
+///
+/// - `Acquiring` goes to `Holding` once the next term is written and committed, or to `Waiting` while a
+///   predecessor's lease is valid.
+/// - `Waiting` goes to `Holding` after that lease is released or expires.
+/// - Both go to `Lost` if the store has a lease or backup that this cluster does not know, or if the lease is
+///   held elsewhere.
+/// - `Holding` returns to `Acquiring` if a renewal finds the lease lost.
+/// - Every state returns to `Acquiring` when the `LeaseScope` changes.
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
     Looking,
-    /// A predecessor has not released the lease.
+    /// A previous controller has not released the lease, so this controller waits for the lease to expire.
     Waiting(Watch),
     Holding(Lease, Arc<dyn Store>),
-    /// Another cluster has the lease.
+    /// Another cluster holds the lease, or this cluster's metadata is older than the store's newest backup.
     Lost,
 }
 
+/// The state of the task that acquires and renews the store's lease.
 struct Leaseholder {
     duties: Duties,
     random: SplitMix64,
     office: Option<Office>,
     token: u64,
     stage: Stage,
-    /// The token with which this process held the lease last. It need not wait for itself.
+    /// The token with which this process last held the lease. A lease with this token can be superseded without
+    /// waiting for its expiry.
     held_before: Option<u64>,
 }
 
-/// Holds the lease whenever this node is the active controller of the cluster that has the claim.
+/// Runs forever, and holds the lease whenever this node is the active controller of the cluster that owns the
+/// store.
 pub(super) async fn hold_lease(duties: Duties, seed: u64) {
     let clock = duties.clock().steady();
     let (random, bucket) = (SplitMix64::new(seed), duties.bucket.clone());
     let mut holder =
         Leaseholder { duties, random, office: None, token: 0, stage: Stage::Looking, held_before: None };
     loop {
-        // The bucket's alarm tells of a failure, and the next turn tries again.
+        // The bucket's alarm reports a failure, and the next step retries.
         let _ = holder.turn().await;
         let interval = holder.interval();
         let rest = match holder.stage {
@@ -71,10 +86,11 @@ pub(super) async fn hold_lease(duties: Duties, seed: u64) {
     }
 }
 
-/// Lets a successor take the lease at once. For a node whose tasks have ended.
+/// Releases the lease, so that the next controller can acquire it immediately. Call this only after the node's
+/// store tasks have ended.
 pub(super) async fn release(duties: &Duties) {
     if let Some((lease, store)) = duties.bucket.take_lease().zip(duties.bucket.unguarded()) {
-        // Otherwise the successor waits until it expires.
+        // If the write fails, the next controller waits until the lease expires.
         let _ = Lease { is_released: true, ..lease }.write(&*store).await;
     }
 }
@@ -99,7 +115,7 @@ impl Leaseholder {
             self.duties.bucket.set_lease(None, None);
             if let Stage::Holding(lease, store) = std::mem::take(&mut self.stage) {
                 self.held_before = Some(lease.token);
-                // An empty mount point or an emptied bucket is left as it is.
+                // Do not write to an empty mount point or an emptied bucket.
                 if self.duties.bucket.standing().is_some_and(|it| it != Standing::Unclaimed) {
                     Lease { is_released: true, ..lease }.write(&*store).await?;
                 }
@@ -177,16 +193,18 @@ impl Leaseholder {
         Ok(())
     }
 
-    /// Whether these metadata have gone back in time, by a snapshot of the disk or a recovery of the quorum. The controller has just
-    /// committed a token, so it has all that its cluster has ever committed.
+    /// Whether the store has a backup that is newer than this cluster's metadata, which means that a disk
+    /// snapshot or a quorum recovery has rolled the metadata back. The controller has just committed a token,
+    /// so it has everything that its cluster ever committed.
     async fn is_behind_backup(&self, office: Office, store: &dyn Store) -> Result<bool, StoreError> {
         let newest = backup::list(store).await?.pop().filter(|name| name.generation == office.generation);
-        // Otherwise a successor may have written it.
+        // If this node is no longer the active controller, its successor may have written the backup.
         let is_in_office = || self.present_office() == Some(office);
         Ok(newest.is_some_and(|name| name.offset > self.duties.view.image().offset()) && is_in_office())
     }
 
-    /// Whether the term behind this one may be taken now.
+    /// Whether this controller may acquire the term after the `stored` lease now. If not, may move to the
+    /// `Waiting` or `Lost` state.
     async fn may_follow(&mut self, found: Lease) -> bool {
         let is_known = self.duties.view.image().store_lease().tokens.contains(&found.token);
         if !is_known {

@@ -1,4 +1,6 @@
-//! A node's part in tiering and backups.
+//! The node's I/O and tasks for tiered storage and backups: access to the object store, uploads, cold reads,
+//! and the active controller's lease, metadata backups and garbage collection. The decisions are made in
+//! `highwater_tier`.
 
 mod backups;
 mod bucket;

@@ -1,10 +1,10 @@
-//! Backups that somebody waits for: a command, a node that stops, or the deletion of a topic.
+//! Runs on-demand backups: for an operator's command, before a node stops, and before a topic is deleted.
 //!
 //! ```text
 //!  broker ── BackUp ──▶ controller ── Upload ──▶ each broker ── Uploaded ──▶ controller: writes the metadata ── BackedUp ──▶
 //! ```
 //!
-//! Frames may get lost, so whoever waits repeats its question, and the other side answers once the work is done.
+//! Frames can be lost, so the requester repeats its request until the peer replies that the work is done.
 
 use super::duties::Duties;
 use super::tasks::StoreTasks;
@@ -31,19 +31,22 @@ use std::time::Duration;
 
 const VERSION: u8 = 0;
 
-/// How often a question is repeated.
+/// How often a node repeats a backup or upload request to a peer while it waits for completion.
 const ASK_INTERVAL: Duration = Duration::from_millis(25);
 
-/// A backup whose command has gone ends after this time.
+/// The time after which the controller abandons an on-demand backup or repair, so that a backup ends even if
+/// its command has exited.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// A forwarded request is sent again after twice this time.
+/// The longest time for which a topic deletion waits for a backup. It is half of the time after which a
+/// forwarded request is resent.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// So many orders are remembered. An older one that is asked for again begins anew.
+/// The number of backups, and of uploads, whose progress a node tracks. A repeated request for an evicted one
+/// starts it again.
 const ORDERS_MAX: usize = 32;
 
-/// A broker names so many partitions that have fallen short.
+/// The maximum number of incompletely uploaded partitions that a broker lists in its report.
 const SHORTFALLS_MAX: usize = 100;
 
 /// How long a node that stops tries to release the lease.
@@ -51,48 +54,55 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
 const HELD_BACK: &str = "the backup lacks the records after open transactions";
 
-/// What brokers are to upload.
+/// The active controller's command to all brokers to upload the partitions that they lead.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Upload {
     number: u64,
-    /// All if there are none.
+    /// The topics to upload. Empty means all topics.
     topics: Vec<TopicId>,
-    /// Lists that name a lost object, each with whether its partition gives up what the disk lacks.
+    /// The manifests that refer to a lost object. The flag says whether the partition abandons the records that
+    /// its disk no longer has.
     broken: Vec<(TopicPartition, ObjectId, bool)>,
     is_anew: bool,
 }
 
+/// A peer message about an on-demand backup. Each `u64` is the id of the backup or upload.
 #[derive(Debug, Serialize, Deserialize)]
 enum Message {
     Upload(Upload),
-    /// Whether the upload of this number is done. The broker knows it already.
+    /// Asks a broker whether the upload with this id, which the broker has already started, is complete.
     IsUploaded(u64),
-    /// `None` while it goes on.
+    /// A broker's reply about the upload with this id: `None` while it is in progress, and otherwise the
+    /// incompletely uploaded partitions.
     Uploading(u64, Option<Shortfalls>),
+    /// A stopping node's request to the active controller to start, or report on, the backup with this id.
     BackUp(u64),
-    /// The backup is written, and has everything or not.
+    /// The controller's reply that the backup with this id is written. The flag is `true` if the backup
+    /// contains all records.
     BackedUp(u64, bool),
 }
 
-/// A backup on the active controller.
+/// The progress of one on-demand backup on the active controller.
 #[derive(Debug)]
 struct Job {
     answer: Answer,
-    /// The brokers that have begun, and the reports of those that are done.
+    /// The brokers that have started their upload, each with its report once it has finished.
     brokers: SortedMap<BrokerId, Option<Shortfalls>>,
 }
 
+/// The partitions that an upload left incomplete, each with the reason.
 type Shortfalls = Vec<(TopicPartition, Shortfall)>;
 
-/// An upload on a broker.
+/// The progress of one `UploadCommand` on a broker.
 #[derive(Debug, Default)]
 struct Uploading {
-    /// The partitions that still have to meet a request.
+    /// The partitions whose upload request has not completed yet.
     left: Vec<(Weak<Partition>, Request)>,
     shortfalls: Shortfalls,
 }
 
-/// See the [module](self).
+/// Coordinates on-demand backups. The active controller has all brokers upload and then backs up the metadata;
+/// each broker runs the uploads for the partitions that it leads.
 #[derive(Debug)]
 pub(crate) struct Orders {
     pub(super) duties: Duties,
@@ -103,13 +113,15 @@ pub(crate) struct Orders {
     random: Mutex<SplitMix64>,
     jobs: Mutex<VecDeque<(u64, Job)>>,
     uploads: Mutex<VecDeque<(u64, Uploading)>>,
-    /// The last backup of which the controller has said that it is written, and whether it has everything.
+    /// The id of the last backup that the controller reported to this node as written, and whether that backup
+    /// contains all records.
     backed_up: Mutex<Option<(u64, bool)>>,
-    /// What the last audit has found.
+    /// The manifest pointers that referred to lost objects in the last audit.
     broken: Mutex<Vec<garbage::Broken>>,
     pub(super) status_turn: tokio::sync::Mutex<()>,
 }
 
+/// Appends an entry, and evicts the oldest one if there are already `TRACKED_REQUESTS_MAX`.
 fn remember<T>(known: &mut VecDeque<(u64, T)>, number: u64, value: T) {
     if known.len() == ORDERS_MAX {
         known.pop_front();
@@ -140,19 +152,21 @@ impl Orders {
         self.random.lock().next_u64()
     }
 
-    /// Starts the node's tasks for its store.
+    /// Starts the node's object store maintenance tasks, if this program can open stores.
     pub(crate) fn start(self: &Arc<Self>) {
         if self.duties.bucket.can_open() {
             self.tasks.add(self.duties.clone().start(self.clone(), [self.new_number(), self.new_number()]));
         }
     }
 
-    /// Whether a backup can succeed soon. Nobody waits for a store that fails, or is another cluster's.
+    /// Whether a backup can succeed soon. Callers do not wait for a store that is failing or that another
+    /// cluster owns.
     fn can_back_up(&self) -> bool {
         self.duties.view.image().takes_store_lease() && self.duties.bucket.is_usable()
     }
 
-    /// Brings the backup up to date before this node stops, as far as the time allows.
+    /// Asks the active controller to bring the backup up to date before this node stops, and waits for at most
+    /// `highwater.tiering.stop.timeout.ms`.
     pub(crate) async fn back_up_before_stop(&self) {
         let Duties { view, controller, bucket, .. } = &self.duties;
         let (clock, time) = (view.clock().steady(), view.broker_config().tiering.stop_timeout);
@@ -166,24 +180,25 @@ impl Orders {
             let written = self.backed_up.lock().filter(|(known, _)| *known == number);
             match written {
                 Some((_, true)) => return tracing::info!("the backup is current"),
-                Some((_, false)) => return tracing::warn!("the node stops, and {HELD_BACK}"),
+                Some((_, false)) => return tracing::warn!("the node is stopping, and {HELD_BACK}"),
                 None => {}
             }
             clock.sleep(ASK_INTERVAL).await;
         }
         tracing::warn!(
-            "the node stops, and the backup may lack the last changes. To be sure, run `highwater backup now` before a \
-             stop; highwater.tiering.stop.timeout.ms gives a stop more time"
+            "the node is stopping, and the backup may lack the latest changes. To be sure, run `highwater backup now` before a \
+             stop; increase highwater.tiering.stop.timeout.ms to allow more time"
         );
     }
 
-    /// The last step of a stop, when the node's tasks for the store have ended.
+    /// Releases the store's lease, with a timeout. This is the last step of a shutdown, after the node's store
+    /// tasks have ended.
     pub(crate) async fn release_lease(&self) {
         let clock = self.duties.clock().steady();
         clock.before(Some(clock.mono() + RELEASE_TIME_MAX), leasing::release(&self.duties)).await;
     }
 
-    /// Those of these topics whose records are uploaded.
+    /// Returns the ids of the topics in `topics` whose records are uploaded to the object store.
     pub(crate) fn saved_among(&self, topics: &[&Arc<Topic>]) -> Vec<TopicId> {
         let (view, config) = (&self.duties.view, self.duties.view.broker_config());
         let image = view.image();
@@ -193,7 +208,8 @@ impl Orders {
         ids.filter(|_| config.tiering.store.is_some() && image.takes_store_lease()).filter(is_saved).collect()
     }
 
-    /// Brings the backup of these topics up to date before they are deleted. Half of the time is for their records.
+    /// Brings the backup of `topics` up to date before they are deleted. The upload of their records may use
+    /// half of the time limit, and the metadata backup the rest.
     pub(crate) async fn back_up_before_deletion(&self, topics: Vec<TopicId>, allowed: Option<Duration>) {
         let clock = self.duties.clock().steady();
         let limit = self.duties.view.broker_config().tiering.stop_timeout.min(DELETION_WAIT_MAX);
@@ -204,25 +220,25 @@ impl Orders {
         let shortfalls = self.upload_everywhere(&upload, begun + time / 2).await;
         let is_written = clock.before(Some(begun + time), backups::write_now(&self.duties)).await;
         match shortfalls.filter(|_| is_written == Some(true)) {
-            None => tracing::warn!("topics are deleted whose last records may not be in the backup"),
+            None => tracing::warn!("deleting topics whose latest records may not be in the backup"),
             Some(shortfalls) if shortfalls.is_empty() => {}
-            Some(_) => tracing::warn!("topics are deleted, and {HELD_BACK}"),
+            Some(_) => tracing::warn!("deleting topics, although {HELD_BACK}"),
         }
     }
 
-    /// How far the backup of this order is. It begins at the first question.
+    /// Returns the progress of the backup for `request`. The first call for a request starts the backup.
     pub(super) fn ask(&self, order: Order) -> Answer {
         if let Some(answer) = self.with_job(order.number, |job| job.answer.clone()) {
             return answer;
         }
-        let (number, me) = (order.number, self.me.upgrade().expect("somebody has called it"));
+        let (number, me) = (order.number, self.me.upgrade().expect("the caller holds a strong reference"));
         if self.open_job(number) {
             self.tasks.add([self.runtime.spawn(async move { me.carry_out(order).await })]);
         }
         Answer::Waiting("the backup begins".to_owned())
     }
 
-    /// Whether the job is new.
+    /// Registers a backup job with this id, unless it exists. Returns whether the job is new.
     fn open_job(&self, number: u64) -> bool {
         let mut jobs = self.jobs.lock();
         let is_new = jobs.iter().all(|(known, _)| *known != number);
@@ -241,14 +257,15 @@ impl Orders {
         match self.back_up(&order).await {
             Some(gaps) => drop(self.with_job(order.number, |job| job.answer = Answer::BackedUp(gaps))),
             None => {
-                // The next question begins anew, but not at once.
+                // After a delay, forget the failed job, so that the next repeated request starts it again.
                 self.duties.clock().steady().sleep(8 * ASK_INTERVAL).await;
                 self.jobs.lock().retain(|(known, _)| *known != order.number);
             }
         }
     }
 
-    /// `None` if the store fails, or this node is no longer the controller.
+    /// Runs one backup: audits the store if requested, has all brokers upload, and writes the metadata. Returns
+    /// `None` if the store fails, the uploads time out, or this node is no longer the active controller.
     async fn back_up(&self, order: &Order) -> Option<Gaps> {
         let until = self.duties.clock().steady().mono() + ORDER_TIME_MAX;
         let image = self.duties.view.image();
@@ -272,27 +289,27 @@ impl Orders {
         Some(Gaps { missing: still_missing(&image, &found), shortfalls: named.collect() })
     }
 
-    /// The objects that the last audit has missed, as far as no upload has replaced them.
+    /// Returns the objects that the last audit found missing and that no upload has replaced since.
     pub(super) fn missing(&self, image: &MetadataImage) -> Vec<Missing> {
         still_missing(image, &self.broken.lock())
     }
 
     async fn audit(&self, image: &MetadataImage) -> Option<Vec<garbage::Broken>> {
         let mut found = garbage::audit(&*self.duties.bucket.store()?, image).await.ok()?;
-        // The sweep may have deleted a list that was replaced meanwhile.
+        // Garbage collection may have deleted a manifest that was replaced during the audit.
         let now = self.duties.view.image();
         found.retain(|it| it.object.kind != ObjectKind::List || is_current(&now, it));
         for broken in &mut found {
-            tracing::error!(object = %broken.object, "the object store has lost an object; a disk that has its records uploads them again");
+            tracing::error!(object = %broken.object, "the object store has lost an object; a broker that still has its records on disk will upload them again");
             self.duties.bucket.count_damage();
-            // Uploads have gone on, and their lists name the lost piece, too.
+            // Uploads have continued during the audit, and their manifests also refer to the lost chunk.
             broken.pointer = now.pointer(broken.object.partition).copied().unwrap_or(broken.pointer);
         }
         self.broken.lock().clone_from(&found);
         Some(found)
     }
 
-    /// Looks for lost objects, and has the leaders upload their records again.
+    /// Audits the store for lost objects, and has the partition leaders upload the affected records again.
     pub(super) async fn repair(&self) {
         let Some(found) = self.audit(&self.duties.view.image()).await.filter(|found| !found.is_empty())
         else {
@@ -306,7 +323,8 @@ impl Orders {
         self.upload_everywhere(&upload, self.duties.clock().steady().mono() + ORDER_TIME_MAX).await;
     }
 
-    /// `None` unless every broker that runs has done the upload in time.
+    /// Sends `upload` to every active broker and collects the reports. Returns `None` unless all of them finish
+    /// before `deadline`.
     async fn upload_everywhere(&self, upload: &Upload, until: Instant) -> Option<Shortfalls> {
         let clock = self.duties.clock().steady();
         while self.duties.controller.is_active() && self.can_back_up() && clock.mono() < until {
@@ -335,7 +353,8 @@ impl Orders {
         None
     }
 
-    /// Asks the partitions that are led here for an upload, unless it has begun.
+    /// Requests an upload from each selected partition that this broker leads. Does nothing if this upload has
+    /// already started.
     fn begin_upload(&self, upload: &Upload) {
         if self.uploads.lock().iter().any(|(known, _)| *known == upload.number) {
             return;
@@ -359,7 +378,9 @@ impl Orders {
         remember(&mut self.uploads.lock(), upload.number, uploading);
     }
 
-    /// `None` while the upload goes on. One that is forgotten counts as done: whoever must be sure compares the backup with the logs.
+    /// Returns the partitions that the upload with this id left incomplete, or `None` while the upload is in
+    /// progress. An evicted upload counts as complete, so a caller that needs certainty must compare the backup
+    /// with the logs.
     fn report(&self, number: u64) -> Option<Shortfalls> {
         let swap = |mut other: Uploading| {
             if let Some((_, known)) = self.uploads.lock().iter_mut().find(|(known, _)| *known == number) {
@@ -367,7 +388,8 @@ impl Orders {
             }
             other
         };
-        // No cell is locked under that lock. One controller asks, and its frames come one after the other.
+        // Swap the progress out, so that no cell is locked under the `uploads` lock. This is safe because only
+        // one controller polls, and its frames are handled sequentially.
         let mut uploading = swap(Uploading::default());
         while let Some((partition, request)) = uploading.left.last() {
             if let Some(partition) = partition.upgrade() {
@@ -386,9 +408,9 @@ impl Orders {
         if to == self.duties.view.id() {
             return self.take(to, message);
         }
-        let bytes = postcard::to_allocvec(&message).expect("postcard can write all of it");
+        let bytes = postcard::to_allocvec(&message).expect("postcard can encode every backup message");
         let frame = Frame::with_payload(FrameKind::Backup, VERSION, Vec::new(), vec![bytes.into()]);
-        // The question is repeated.
+        // Ignore a failed send, because the requester repeats its request.
         let _ = self.peers.send(to, Class::Bulk, frame);
     }
 
@@ -433,7 +455,8 @@ fn still_missing(image: &MetadataImage, found: &[garbage::Broken]) -> Vec<Missin
     missing.collect()
 }
 
-/// Whether the metadata still have the list that names a lost object, or one that has grown from it.
+/// Whether the partition's pointer still names the manifest that refers to a lost object, or a later manifest
+/// that extends it.
 fn is_current(image: &MetadataImage, broken: &garbage::Broken) -> bool {
     image.pointer(broken.object.partition).is_some_and(|now| {
         let has_grown_from_it =
@@ -446,7 +469,7 @@ impl FrameHandler for Orders {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         match postcard::from_bytes(&frame.payload.concat()) {
             Ok(message) if frame.version == VERSION => self.take(from.id, message),
-            _ => tracing::warn!(from = from.id.0, "a message about backups cannot be read, and is dropped"),
+            _ => tracing::warn!(from = from.id.0, "dropping a backup message that cannot be decoded"),
         }
     }
 }

@@ -1,16 +1,18 @@
-//! The tasks that work with the object store, so that a node can end them before it gives up its data directory.
+//! Tracks the tasks that use the object store, so that a node can stop them before it releases its data
+//! directory.
 
 use highwater_core::sync::Mutex;
 use tokio::task::JoinHandle;
 
-/// Tasks that have not ended yet.
+/// The join handles of a node's tasks that use the object store.
 #[derive(Debug, Default)]
 pub(crate) struct StoreTasks(Mutex<Vec<JoinHandle<()>>>);
 
 impl StoreTasks {
     pub(crate) fn add(&self, new: impl IntoIterator<Item = JoinHandle<()>>) {
         let mut tasks = self.0.lock();
-        // Only before the list would grow, so that adding stays cheap when many partitions work.
+        // Prune only when the vector would have to grow, so that adding stays cheap when many partitions are
+        // active.
         if tasks.len() == tasks.capacity() {
             tasks.retain(|task| !task.is_finished());
             let left = tasks.len();
@@ -19,14 +21,14 @@ impl StoreTasks {
         tasks.extend(new);
     }
 
-    /// Aborts all tasks. Each keeps what it holds until its runtime gets to it.
+    /// Aborts all tasks and returns their handles. Each task holds its resources until its runtime drops it.
     pub(crate) fn abort(&self) -> Vec<JoinHandle<()>> {
         let tasks = std::mem::take(&mut *self.0.lock());
         tasks.iter().for_each(JoinHandle::abort);
         tasks
     }
 
-    /// Aborts all tasks, also those that they begin meanwhile, and waits until they are gone.
+    /// Aborts all tasks, including those that they spawn in the meantime, and waits until all have ended.
     pub(crate) async fn end(&self) {
         loop {
             let tasks = self.abort();
@@ -34,7 +36,7 @@ impl StoreTasks {
                 return;
             }
             for task in tasks {
-                // It was aborted, or has ended.
+                // The result is irrelevant: the task was aborted or had finished.
                 let _ = task.await;
             }
         }

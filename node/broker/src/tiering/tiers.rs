@@ -1,4 +1,5 @@
-//! What a partition has on this disk and in the store, for metrics, the page and `topic describe`. It asks the store nothing.
+//! Reports how much of a partition is on the local disk and in the object store, for metrics, the web UI and
+//! `topic describe`. Sends no request to the store.
 
 use crate::partition::Partition;
 use highwater_core::config::TieringConfig;
@@ -7,13 +8,14 @@ use highwater_core::tier::PointerKind;
 use highwater_protocol::messages::PartitionTiers;
 use highwater_tier::upload::Rules;
 
-/// Whether new records of a partition are to be uploaded.
+/// Whether the settings require new records of `partition` to be uploaded to the object store.
 pub fn is_uploaded(partition: &Partition, image: &MetadataImage, config: &TieringConfig) -> bool {
     let Some(topic) = image.topic_by_id(partition.id().topic_id) else { return false };
     config.store.is_some() && Rules::new(&partition.config(), topic.is_internal(), config).uploads
 }
 
-/// The figures of a partition that this node leads, if it has records in the store or is to have some.
+/// Returns the local and remote storage statistics of a partition that this node leads. Returns `None` if the
+/// partition has no records in the store and is not configured for uploads.
 pub fn tiers_of(
     partition: &Partition,
     image: &MetadataImage,
@@ -29,7 +31,7 @@ pub fn tiers_of(
     let (pointer, local_start, local_bytes) = look.ok()?;
     let kind = match pointer.kind {
         PointerKind::Tiered => 0,
-        // Before its first upload a partition has only its settings.
+        // Before the first upload, only the topic's settings show that the partition is tiered.
         PointerKind::Saved if !pointer.has_records() && partition.config().is_tiered() => 0,
         PointerKind::Saved => 1,
         PointerKind::Restoring => 2,

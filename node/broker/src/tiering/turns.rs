@@ -1,4 +1,5 @@
-//! What the uploaders of a node queue for: a turn, memory for a piece, a request, and their part of the rate.
+//! Schedules a node's uploaders: the queue of partitions whose uploaders need to run, and the shared limits on
+//! chunk memory, concurrent requests and upload rate.
 
 use crate::partition::Partition;
 use highwater_core::config::TieringConfig;
@@ -12,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// The partitions whose uploaders want a turn, now or at some time.
+/// The partitions whose uploaders need to run, either now or at a deadline.
 #[derive(Debug, Default)]
 pub struct Turns {
     waiting: Mutex<Waiting>,
@@ -25,12 +26,13 @@ pub struct Turns {
 struct Waiting {
     listed: VecDeque<Weak<Partition>>,
     alarms: SortedMap<(Instant, TopicPartition), Weak<Partition>>,
-    /// The one alarm of each partition that has one.
+    /// The deadline of each partition's entry in `timers`. A partition has at most one timer.
     alarm_of: SortedMap<TopicPartition, Instant>,
 }
 
 impl Turns {
-    /// Whether the node's settings name a store. Without one, partitions ask for no turns.
+    /// Whether the node's settings configure an object store. Without a store, partitions do not enqueue
+    /// themselves.
     pub(crate) fn has_store(&self) -> bool {
         self.has_store.load(Ordering::Relaxed)
     }
@@ -39,7 +41,7 @@ impl Turns {
         self.has_store.store(has_store, Ordering::Relaxed);
     }
 
-    /// The broker's settings have changed, so all partitions get a turn.
+    /// Requests a round, in which every partition's uploader runs. Called when the broker's settings change.
     pub(crate) fn ask_for_round(&self) {
         self.wants_round.store(true, Ordering::Relaxed);
         self.news.notify_one();
@@ -49,18 +51,19 @@ impl Turns {
         self.wants_round.swap(false, Ordering::Relaxed)
     }
 
-    /// A partition wants a turn. It is in the list once at most.
+    /// Queues a partition whose uploader needs to run. The caller ensures that a partition is queued at most
+    /// once.
     pub(crate) fn list(&self, partition: Weak<Partition>) {
         self.waiting.lock().listed.push_back(partition);
         self.news.notify_one();
     }
 
-    /// Waits until there is a new partition in the list, or a new alarm.
+    /// Waits until a partition is queued, a timer is set, or a round is requested.
     pub(super) async fn listed(&self) {
         self.news.notified().await;
     }
 
-    /// Replaces the time at which a partition wants its next turn.
+    /// Replaces the time at which the partition's uploader next needs to run. `None` cancels the timer.
     pub(super) fn set_alarm(&self, partition: &Arc<Partition>, at: Option<Instant>) {
         let (id, mut waiting) = (partition.id(), self.waiting.lock());
         if let Some(before) = waiting.alarm_of.remove(&id) {
@@ -73,7 +76,8 @@ impl Turns {
         self.news.notify_one();
     }
 
-    /// The first `count` partitions that want a turn now, and the time of the next alarm.
+    /// Fires up to `count` due timers, and dequeues up to `count` partitions whose uploaders need to run now.
+    /// Also returns the deadline of the next timer.
     pub(super) fn take(&self, now: Instant, count: usize) -> (Vec<Arc<Partition>>, Option<Instant>) {
         for _ in 0..count {
             let mut waiting = self.waiting.lock();
@@ -95,15 +99,17 @@ impl Turns {
     }
 }
 
-/// Memory and requests are counted in so many shares, because their settings may change while some are taken.
+/// The number of semaphore permits that represent the entire upload memory or request limit. The limits are
+/// counted in fractions because their settings can change while permits are held.
 const SHARES: u32 = 1 << 16;
 
-/// The limits that all uploaders share. Each is served in the order of asking.
+/// The limits on memory, concurrent requests and bandwidth that all uploaders of a node share. Each limit
+/// serves its waiters in FIFO order.
 #[derive(Debug)]
 pub(super) struct Allowance {
     memory: Arc<Semaphore>,
     requests: Arc<Semaphore>,
-    /// When the bytes so far are paid for, at the rate that is set.
+    /// The time at which the bytes reserved so far will have been sent at the configured upload rate.
     paid_at: Mutex<Instant>,
 }
 
@@ -113,17 +119,18 @@ impl Allowance {
         Self { memory: shares(), requests: shares(), paid_at: Mutex::new(Instant::ZERO) }
     }
 
-    /// Waits for the memory of a piece. One that is larger than all of it goes alone.
+    /// Waits for `bytes` of upload memory for one chunk. A chunk that exceeds the limit acquires all of the
+    /// memory, and so is uploaded alone.
     pub(super) async fn memory(&self, bytes: usize, config: &TieringConfig) -> OwnedSemaphorePermit {
         take(&self.memory, bytes, config.upload_memory_bytes).await
     }
 
-    /// Waits until another request may be sent.
+    /// Waits for a permit to send one more concurrent request to the store.
     pub(super) async fn request(&self, config: &TieringConfig) -> OwnedSemaphorePermit {
         take(&self.requests, 1, config.uploads_max).await
     }
 
-    /// When so many bytes may be sent (KIP-956).
+    /// Charges `bytes` to the upload rate limit (KIP-956), and returns the time at which they may be sent.
     pub(super) fn pace(&self, now: Instant, bytes: usize, config: &TieringConfig) -> Instant {
         let mut paid_at = self.paid_at.lock();
         let Some(rate) = config.copy_bytes_per_second else {
@@ -136,9 +143,10 @@ impl Allowance {
     }
 }
 
-/// Takes the shares that stand for `part` of `whole`.
+/// Acquires the number of permits that corresponds to the fraction `part / total`, at least one and at most
+/// all.
 async fn take(shares: &Arc<Semaphore>, part: usize, whole: usize) -> OwnedSemaphorePermit {
     let wanted = (part as u64).saturating_mul(SHARES.into()) / whole.max(1) as u64;
     let wanted = u32::try_from(wanted).unwrap_or(SHARES).clamp(1, SHARES);
-    shares.clone().acquire_many_owned(wanted).await.expect("nobody closes it")
+    shares.clone().acquire_many_owned(wanted).await.expect("the semaphore is never closed")
 }

@@ -1,7 +1,8 @@
-//! Carries out what the uploaders of a node's replicas ask for ([`highwater_tier::upload`]).
+//! Executes the tasks that the uploaders of a node's replicas request ([`highwater_tier::upload`]).
 //!
-//! A partition enters one list when its uploader wants a turn. Only an uploader that has work gets a task, which ends when it
-//! rests. All of them share the memory for pieces, the rate of uploads, and one worker for the disk. No producer waits for any of it.
+//! A partition joins the node's queue when its uploader needs to run. Only an uploader that has work gets a
+//! tokio task, which ends when the uploader becomes idle. All uploaders share the chunk memory, the upload rate
+//! limit and one disk worker. Producers never wait for any of these.
 
 use super::tasks::StoreTasks;
 use super::turns::{Allowance, Turns};
@@ -21,24 +22,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// After so many turns in a row, other tasks of the runtime go first.
+/// The number of uploader runs that are started before the loop yields to other tasks of the runtime.
 const TURNS_IN_A_ROW: usize = 64;
 
-/// The uploads, downloads and local deletions of one node.
+/// Drives the uploaders of one node, and executes their uploads, downloads and deletions of local segments.
 #[derive(Debug)]
 pub(crate) struct Uploads {
     shell: Arc<Shell>,
     view: Arc<View>,
     membership: Arc<Membership>,
     data_dir: Arc<DataDir>,
-    /// Reads pieces, writes borders and removes segments.
+    /// The disk worker that reads chunks from logs, writes producer snapshots and removes uploaded segments.
     disk_jobs: Arc<Jobs>,
     allowance: Allowance,
     is_disk_short: AtomicBool,
 }
 
 impl Uploads {
-    /// Nothing happens before [`Uploads::run`].
+    /// Creates the driver, which does nothing until [`UploadDriver::run`] is started.
     pub(crate) fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
@@ -56,7 +57,7 @@ impl Uploads {
         })
     }
 
-    /// The worker for the disk, which the node has to start.
+    /// Returns the disk worker and its notifier. The node must start the worker.
     pub(crate) fn worker(&self) -> (Arc<dyn Worker>, &Bell) {
         (self.disk_jobs.clone(), self.disk_jobs.bell())
     }
@@ -65,7 +66,8 @@ impl Uploads {
         &self.shell.upload_turns
     }
 
-    /// Gives out turns until the task is aborted. Those that have work join `tasks`.
+    /// Runs the uploaders of queued partitions until this task is aborted. The tasks spawned for uploaders with
+    /// work are added to `tasks`.
     pub(crate) async fn run(self: Arc<Self>, seed: u64, tasks: Arc<StoreTasks>) {
         let clock = self.shell.clock.clone();
         let mut seeds = SplitMix64::new(seed);
@@ -99,7 +101,8 @@ impl Uploads {
         }
     }
 
-    /// Gives every partition a turn, for what falls due by age and for new settings.
+    /// Queues the uploader of every partition that uses the store, so that it handles time-based work and
+    /// changed settings.
     fn begin_round(&self) {
         let has_store = self.view.broker_config().tiering.store.is_some();
         self.turns().set_has_store(has_store);
@@ -119,12 +122,13 @@ impl Uploads {
     }
 
     fn look_at_disk(&self) {
-        // The housekeeper reports a disk that does not say how full it is.
+        // Ignore an error: the maintenance worker reports a disk whose free space cannot be determined.
         let is_short = self.data_dir.is_low().unwrap_or(false) || !self.data_dir.spare_room().has_room();
         self.is_disk_short.store(is_short, Ordering::Relaxed);
     }
 
-    /// Begins a partition's turn. Most turns find nothing to do, and need no task.
+    /// Starts a run of the partition's uploader. Spawns a task only if the uploader has work, which most runs
+    /// do not.
     fn begin(self: &Arc<Self>, partition: Arc<Partition>, seed: u64) -> Option<tokio::task::JoinHandle<()>> {
         let mut uploader = partition.begin_turn(seed).ok()?;
         match self.next_task(&partition, &mut uploader)? {
@@ -136,10 +140,12 @@ impl Uploads {
         }
     }
 
-    /// None if the partition has ended. It gets no more turns then.
+    /// Returns the uploader's next task, or `None` if the partition was deleted or has failed. Its uploader
+    /// then never runs again.
     fn next_task(&self, partition: &Partition, uploader: &mut Uploader) -> Option<Task> {
         let image = self.view.image();
-        // The sweep relies on it that the topic is in the metadata whose offset its objects carry.
+        // Garbage collection relies on the topic existing in the metadata at the offset that is stamped on its
+        // objects.
         let topic = image.topic_by_id(partition.id().topic_id)?;
         let around = Surroundings {
             rules: Rules::new(&partition.config(), topic.is_internal(), &self.view.broker_config().tiering),
@@ -156,9 +162,9 @@ impl Uploads {
         partition.end_turn(uploader);
     }
 
-    /// Carries out tasks until the uploader rests.
+    /// Executes the uploader's tasks, starting with `task`, until the uploader becomes idle.
     async fn work(self: Arc<Self>, partition: Arc<Partition>, mut uploader: Box<Uploader>, mut task: Task) {
-        // The share of the memory that the piece in hand takes.
+        // The memory permit for the chunk that is being uploaded.
         let mut memory = None;
         loop {
             if let Task::Rest(rest) = task {
@@ -174,7 +180,8 @@ impl Uploads {
         }
     }
 
-    /// Gives the uploader back, unless the node has stopped meanwhile.
+    /// Executes one task and passes its result to the uploader. Returns the uploader, or `None` if the node
+    /// stopped in the meantime.
     async fn carry_out(
         &self,
         partition: &Arc<Partition>,
@@ -220,7 +227,7 @@ impl Uploads {
             }
             Task::Input(input) => self.hand_in(held, input).await?,
             Task::Report(failure) => Err(failure),
-            Task::Rest(_) => unreachable!("a rest ends the turn"),
+            Task::Rest(_) => unreachable!("an idle uploader ends its run"),
         };
         if let Err(failure) = result {
             self.report(partition, &failure);
@@ -228,7 +235,8 @@ impl Uploads {
         Some(uploader)
     }
 
-    /// An input may make the replica append or cut its log, so it is handed in where waiting for the disk harms nobody.
+    /// Passes `input` to the replica on the disk worker, because the input may append to or truncate the log
+    /// and so block on the disk. Returns `None` if the node has stopped.
     async fn hand_in(&self, partition: Arc<Partition>, input: Input) -> Option<Result<(), Failure>> {
         let (deletes, points) =
             (matches!(input, Input::DeleteLocal { .. }), self.data_dir.recovery_points().clone());
@@ -248,14 +256,15 @@ impl Uploads {
         self.shell.bucket.store().ok_or_else(|| StoreError::new(StoreErrorKind::Refused, why))
     }
 
-    /// None if the node has stopped.
+    /// Runs `work` on the disk worker and returns its result, or `None` if the node has stopped.
     async fn on_disk<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
         self.disk_jobs.submit(move || drop(sender.send(work())));
         receiver.await.ok()
     }
 
-    /// Tells the operator, but not at each attempt. A store that fails is reported once for the node, by the bucket.
+    /// Logs an uploader's failure, with a rate limit. The bucket reports a failing store once for the entire
+    /// node.
     fn report(&self, partition: &Partition, failure: &Failure) {
         let (topic, number) = (partition.topic(), partition.id().partition.0);
         let has_store = self.shell.bucket.store().is_some();
@@ -264,8 +273,8 @@ impl Uploads {
         if waits && self.shell.notice_is_due(format!("backup of {topic}-{number}")).is_some() {
             tracing::error!(
                 %topic, partition = number,
-                "the partition has no leader until the object store brings back records that this replica lacks: \
-                 {failure}. If the backup is lost for good, give the cluster an empty store, and run `highwater backup reclaim`"
+                "the partition has no leader until the object store restores the records that this replica lacks: \
+                 {failure}. If the backup is permanently lost, give the cluster an empty store, and run `highwater backup reclaim`"
             );
         }
         if is_of_store && (has_store || waits) {
@@ -277,6 +286,6 @@ impl Uploads {
         if matches!(failure, Failure::Object { .. }) {
             self.shell.bucket.count_damage();
         }
-        tracing::error!(%topic, partition = number, "the upload to tiered storage failed, and is tried again: {failure}");
+        tracing::error!(%topic, partition = number, "the upload to tiered storage failed and will be retried: {failure}");
     }
 }

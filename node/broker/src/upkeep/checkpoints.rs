@@ -1,4 +1,5 @@
-//! What partitions derived from their logs, kept so that the next start need not read them all.
+//! Persists the state that partitions derive from their logs, so that the next start need not read the logs in
+//! full.
 
 use crate::partition::{Partition, Snapshot};
 use crate::storage::meta_store::{MetaStore, Put};
@@ -6,25 +7,25 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// How many checkpoints are put at once.
+/// The maximum number of partition checkpoints in one write to the `MetaStore`.
 const SNAPSHOTS_TOGETHER: usize = 1000;
 
-/// The key of the time at which the node last ran.
+/// The `MetaStore` key of the time at which the node was last running.
 pub const TIME_KEY: &[u8] = b"clock/counted";
 
-/// The checkpoints of a node's partitions, in its store of what can be rebuilt.
+/// The checkpoints of a node's partitions, stored in the node's `MetaStore`.
 #[derive(Clone, Debug)]
 pub struct Checkpoints {
     store: Arc<dyn MetaStore>,
 }
 
 impl Checkpoints {
-    /// Those in this store.
+    /// Creates a handle to the checkpoints in `store`.
     pub const fn new(store: Arc<dyn MetaStore>) -> Self {
         Self { store }
     }
 
-    /// A partition's last one, if it can be read.
+    /// Returns the partition's last checkpoint, or `None` if it is missing or unreadable.
     pub(crate) fn get(&self, id: TopicPartition) -> Option<Snapshot> {
         match self.store.get(&snapshot_key(id)) {
             Ok(bytes) => Snapshot::decode(&bytes?),
@@ -35,7 +36,7 @@ impl Checkpoints {
         }
     }
 
-    /// A partition's log begins anew, or is gone.
+    /// Removes a partition's checkpoint, because its log was recreated or deleted.
     pub(crate) fn forget(&self, id: TopicPartition) {
         let put: Put = (snapshot_key(id), None);
         if let Err(error) = self.store.put_batch(&[put]) {
@@ -43,7 +44,8 @@ impl Checkpoints {
         }
     }
 
-    /// Stores those of many partitions. Together: each time that something is put may wait for the device.
+    /// Stores the checkpoints of `partitions`. Writes them in batches, because each write may wait for the
+    /// device.
     pub(crate) fn put<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Partition>>) {
         let mut puts = partitions.filter_map(|partition| {
             let snapshot = partition.snapshot().ok()??;
@@ -60,7 +62,8 @@ impl Checkpoints {
         }
     }
 
-    /// The time at which the node last ran, if that is known. Without it a node believes its clock.
+    /// Returns the time at which the node was last running, if it was stored. Without it, the node trusts its
+    /// wall clock.
     pub(crate) fn time(&self) -> Option<Timestamp> {
         let stored = self.store.get(TIME_KEY);
         let bytes = stored
@@ -69,15 +72,15 @@ impl Checkpoints {
         Some(Timestamp(i64::from_be_bytes(bytes[..].try_into().ok()?)))
     }
 
-    /// Notes that the node runs at this time.
+    /// Stores `time` as the time at which the node was last running.
     pub(crate) fn put_time(&self, time: Timestamp) {
         let put: Put = (TIME_KEY.to_vec(), Some(time.0.to_be_bytes().to_vec()));
         if let Err(error) = self.store.put_batch(&[put]) {
-            tracing::debug!(%error, "the time was not noted; the next start may take the stop for a long one");
+            tracing::debug!(%error, "failed to store the current time; the next start may overestimate the downtime");
         }
     }
 
-    /// Has them on the device.
+    /// Writes the stored checkpoints to the device, and logs a failure.
     pub(crate) fn flush(&self) {
         if let Err(error) = self.store.flush() {
             tracing::warn!(%error, "checkpoints were not stored; the next start reads the logs instead");
@@ -85,7 +88,7 @@ impl Checkpoints {
     }
 }
 
-/// A partition's key in the store of what can be rebuilt.
+/// Returns the `MetaStore` key of a partition's checkpoint.
 fn snapshot_key(id: TopicPartition) -> Vec<u8> {
     let mut key = b"replica/".to_vec();
     key.extend_from_slice(&id.topic_id.0);

@@ -1,7 +1,8 @@
-//! Drives compaction: one pass over one log at a time, in slices, while appends go on.
+//! Drives log compaction: one pass over one log at a time, in time slices, while appends continue.
 //!
-//! A round looks at every compacted log, and at those again that have more dirty keys than a pass remembers. Between two
-//! slices the housekeeper does what else is due, and a node that stops waits for no more than a slice.
+//! A round visits every compacted log, and revisits those that have more dirty keys than one pass can track.
+//! Between two slices the maintenance worker does its other work, and a stopping node waits for at most one
+//! slice.
 
 use crate::partition::Partition;
 use crate::runtime::cell::CellBroken;
@@ -14,15 +15,15 @@ use highwater_core::time::Timestamp;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-/// The round that is under way, if there is one.
+/// The log cleaner's progress through the current round over all compacted logs. It is empty between rounds.
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
-    /// The logs that it has still to look at.
+    /// The partitions that the current round has yet to visit.
     waiting: VecDeque<Weak<Partition>>,
     pass: Option<Pass>,
 }
 
-/// A pass over one log.
+/// A compaction pass in progress over one partition's log.
 #[derive(Debug)]
 struct Pass {
     partition: Weak<Partition>,
@@ -30,12 +31,13 @@ struct Pass {
 }
 
 impl Cleaner {
-    /// Whether a round is under way.
+    /// Whether a compaction round is in progress.
     pub(crate) fn is_busy(&self) -> bool {
         self.pass.is_some() || !self.waiting.is_empty()
     }
 
-    /// Begins a round if none is under way, and does a slice of it. Whether it is to go on at once.
+    /// Runs one time slice of compaction, and starts a new round if none is in progress. Returns whether the
+    /// round has more work.
     pub(crate) fn clean(&mut self, house: &House) -> bool {
         let view = &house.view;
         if !self.is_busy() {
@@ -65,7 +67,8 @@ impl Cleaner {
         self.is_busy()
     }
 
-    /// Plans a pass over the next log that is worth it.
+    /// Plans a compaction pass over the next pending log that needs one. Returns `None` at the end of the
+    /// round.
     fn next_pass(&mut self, house: &House) -> Option<Pass> {
         let keys_max = keys_max(&house.view.broker_config());
         while let Some(waiting) = self.waiting.pop_front() {
@@ -73,7 +76,7 @@ impl Cleaner {
             if partition.holds_cleaner_back() {
                 continue;
             }
-            // A broken cell keeps its log as it is.
+            // The log of a failed cell is left unchanged.
             if let Ok(Some(cleaning)) = partition.plan_cleaning(keys_max, Outlook::of(house, &partition)) {
                 return Some(Pass { partition: waiting, cleaning });
             }
@@ -91,13 +94,15 @@ impl Cleaner {
     }
 }
 
-/// How many keys a pass remembers: as many as Kafka's, which fills nine tenths of `log.cleaner.dedupe.buffer.size`.
+/// Returns the number of keys that one compaction pass can track. As in Kafka, they fill 90 % of
+/// `log.cleaner.dedupe.buffer.size`.
 fn keys_max(config: &BrokerConfig) -> usize {
     usize::try_from(config.log_cleaner_dedupe_bytes).unwrap_or(0) / KEY_BYTES / 10 * 9
 }
 
 impl Pass {
-    /// Goes on for a step. Whether the pass is done. The cell's lock is held to swap, not to read and write.
+    /// Runs one step of the pass, and returns whether the pass is complete. Holds the cell's lock only to swap
+    /// segments, not while reading and writing.
     fn step(&mut self, partition: &Partition, step_bytes: u64) -> Result<bool, LogError> {
         let broken = |broken: CellBroken| LogError::Poisoned { cause: broken.to_string() };
         match self.cleaning.step(step_bytes)? {
@@ -113,23 +118,24 @@ impl Pass {
 
     fn abandon(self) {
         if let Err(error) = self.cleaning.abandon() {
-            tracing::warn!(%error, "the files of an unfinished compaction stay until the next start");
+            tracing::warn!(%error, "the files of an unfinished compaction remain until the next start");
         }
     }
 }
 
 fn tell_failure(partition: &Partition, error: &LogError) {
-    // A topic that was deleted meanwhile misses nothing.
+    // A failure is irrelevant if the topic was deleted in the meantime.
     if !partition.with_log(|log| log.is_deleted()).unwrap_or(false) {
         let (topic, number) = (partition.topic(), partition.id().partition.0);
-        tracing::error!(%topic, partition = number, %error, "compaction failed; the log is as it was");
+        tracing::error!(%topic, partition = number, %error, "compaction failed; the log is unchanged");
     }
 }
 
-/// What the node knows when it plans a pass, beside what the replica knows.
+/// The node-level facts that the planning of a compaction pass needs in addition to the replica's state.
 #[derive(Clone, Copy, Debug)]
 struct Outlook {
-    /// The metadata say that all replicas are in sync, and the node still hears the controller.
+    /// Whether the metadata shows all replicas in the ISR, and this node is still in contact with the
+    /// controller.
     is_isr_whole: bool,
     is_clock_believed: bool,
     ageing_time: Timestamp,
@@ -147,7 +153,8 @@ impl Outlook {
         }
     }
 
-    /// Whether every replica has what is committed here. A leader learns of a smaller ISR before its node's metadata do.
+    /// Whether every replica has all records that are committed locally. A leader uses its own ISR, because it
+    /// learns of a shrink before the node's metadata does.
     fn are_all_in_sync(self, replica: &Replica) -> bool {
         match replica.role() {
             Role::Leader(leader) => leader.isr().len() == leader.replicas().len(),
@@ -158,11 +165,13 @@ impl Outlook {
 }
 
 impl Partition {
-    /// Plans a pass, with the bounds that the replica knows.
+    /// Plans a compaction pass within the replica's high watermark and last stable offset. Returns `None` if
+    /// the log should not be compacted now.
     fn plan_cleaning(&self, keys_max: usize, outlook: Outlook) -> Result<Option<Cleaning>, CellBroken> {
         self.with_machines(|replica, log| {
             if !replica.lost().is_empty() {
-                // What the lost records replaced may be the newest that is left of a key.
+                // A record that the lost records had superseded may now be the newest remaining one for its
+                // key.
                 return None;
             }
             let rules = CleaningRules {
@@ -170,12 +179,12 @@ impl Partition {
                 producer_batches: replica.producers().batches_to_keep(replica.high_watermark()),
                 keys_max,
             };
-            // A segment that has waited long enough is finished even if nobody appends any more.
+            // A segment that is old enough is rolled even if nothing is appended any more.
             let cleaning = log.plan_cleaning(rules, outlook.ageing_time)?;
             let aborted =
                 replica.producers().aborted().marked_within(replica.log_start(), replica.next_offset());
-            // A replica that is away may hold the records that a marker ends or a tombstone deletes. And a clock that has jumped
-            // can neither set a delete horizon nor tell that one has passed.
+            // An offline replica may still have the records that a transaction marker ends or a tombstone
+            // deletes. A clock that has jumped can neither set a delete horizon nor show that one has passed.
             let are_all_in_sync = outlook.are_all_in_sync(replica);
             let drops_markers = outlook.is_clock_believed && are_all_in_sync;
             let drops_tombstones = outlook.is_clock_believed && guard!(TombstoneWaitsForAll, are_all_in_sync);

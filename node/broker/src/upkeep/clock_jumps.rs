@@ -1,4 +1,5 @@
-//! Watches the wall clock for the housekeeper, and tells the operator when it jumps ([`highwater_core::ageing`]).
+//! Monitors the wall clock for the maintenance worker, and logs when the clock jumps
+//! ([`highwater_core::ageing`]).
 
 use super::housekeeping::House;
 use crate::partition::Partition;
@@ -7,19 +8,20 @@ use highwater_core::time::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node that starts within this time of its stop believes its clock.
+/// A node that restarts within this time of its last stop trusts its wall clock.
 const STOP_MAX: Duration = Duration::from_secs(600);
 
-/// What the housekeeper has done about the clock.
+/// The maintenance worker's state for detecting and logging jumps of the wall clock.
 #[derive(Debug, Default)]
 pub(super) struct ClockJumps {
     has_recalled: bool,
-    /// The operator knows that the present jump holds retention back.
+    /// Whether the warning that the current clock jump delays retention has been logged.
     is_hold_told: bool,
 }
 
 impl ClockJumps {
-    /// Looks at the clock. The node notes its time once in each `note_interval`.
+    /// Checks the wall clock for a jump, and logs any change. The first call also compares the clock with the
+    /// time that the previous process stored, which it did once per `store_interval`.
     pub(super) fn look(&mut self, house: &House, note_interval: Duration) {
         let clock = &house.shell.clock;
         let wait = house.view.broker_config().upkeep.clock_jump_wait;
@@ -30,7 +32,7 @@ impl ClockJumps {
                 tracing::info!(
                     ahead_s = seconds(jump),
                     wait_s,
-                    "the node was stopped for long, or its clock has jumped: that time counts for retention only after a wait"
+                    "the node was stopped for a long time, or its clock has jumped: that time counts for retention only after a wait"
                 );
             }
             note_time(house);
@@ -45,18 +47,19 @@ impl ClockJumps {
                  Correct the clock, or lower highwater.clock.jump.wait.ms if it is right"
             ),
             ClockNews::Returned => {
-                tracing::info!("the wall clock is back at the time that this node has counted");
+                tracing::info!("the wall clock has returned to the time that this node expects");
             }
             ClockNews::Believed(jump) => {
                 tracing::info!(
                     ahead_s = seconds(jump),
-                    "the wall clock has kept its new time: retention follows it now"
+                    "the wall clock has stayed at its new time, which retention now uses"
                 );
             }
         }
     }
 
-    /// Warns, once for each jump, if the wall clock would delete records that retention has just kept.
+    /// Warns, once per clock jump, if records that retention has just retained would have expired according to
+    /// the wall clock.
     pub(super) fn tell_of_hold(&mut self, house: &House, partitions: &[Arc<Partition>]) {
         let clock = &house.shell.clock;
         if self.is_hold_told || clock.is_believed() {
@@ -76,7 +79,8 @@ impl ClockJumps {
     }
 }
 
-/// Notes the time for the node's next process. It reaches the device with the next checkpoints.
+/// Stores the current time for the node's next start. It reaches the device with the next flush of the
+/// checkpoints.
 pub(super) fn note_time(house: &House) {
     house.checkpoints.put_time(house.shell.clock.time_to_recall());
 }
@@ -85,7 +89,7 @@ fn would_delete(partition: &Partition, wall: Timestamp) -> bool {
     let has_expired = partition.with_machines(|replica, log| {
         replica.leader_epoch().is_some() && log.retention_cut(replica.high_watermark(), wall).is_some()
     });
-    // A broken cell deletes nothing.
+    // A failed cell deletes nothing.
     has_expired.unwrap_or(false)
 }
 

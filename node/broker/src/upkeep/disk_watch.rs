@@ -1,7 +1,9 @@
-//! The watcher of a node's disk: it tells the controller when the disk is full or stalls, and when it is well again.
+//! Monitors a node's disk, and reports to the controller when the disk is full or stalled, and when it has
+//! recovered.
 //!
-//! It runs on the control runtime and never touches the disk, so it goes on while the workers wait. It repeats its report
-//! until the metadata agree. The controller decides what follows (`core::metadata::controller::disks`).
+//! The monitor runs on the control runtime and does no disk I/O, so it keeps running while the workers are
+//! blocked. It repeats its report until the metadata reflects it. The controller decides on the consequences
+//! (`core::metadata::controller::disks`).
 
 use crate::controller::ControllerCell;
 use crate::partition::Shell;
@@ -16,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The pause between two looks.
+/// The interval between two checks for a stalled disk.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the watcher works with.
+/// The handles that the disk monitoring task needs to detect and report a full or stalled disk.
 #[derive(Debug)]
 pub(crate) struct DiskWatch {
     pub(crate) shell: Arc<Shell>,
@@ -32,7 +34,8 @@ pub(crate) struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// The task that watches until this is dropped. It does not keep the data directory locked meanwhile.
+    /// Returns the task that monitors the disk until this monitor is dropped. The task holds only a weak
+    /// reference, so it does not keep the data directory locked.
     pub(crate) fn task(self: &Arc<Self>) -> impl Future<Output = ()> + Send + use<> {
         let me = Arc::downgrade(self);
         let room = self.data_dir.spare_room().clone();
@@ -42,7 +45,7 @@ impl DiskWatch {
             let is_reopening = Arc::new(AtomicBool::new(false));
             let mut look_at = clock.mono() + LOOK_INTERVAL;
             loop {
-                // A full disk is reported at once, while the spare room lasts.
+                // Wake early to report a full disk immediately, while the spare space lasts.
                 clock.before(Some(look_at), room.changed()).await;
                 let Some(me) = me.upgrade() else { return };
                 let image = me.view.image();
@@ -77,21 +80,22 @@ impl DiskWatch {
             tracing::error!(
                 %dir,
                 waited_ms = waited.as_millis(),
-                "the disk stalls: a write or a sync does not return. Look into the device; the node needs no restart"
+                "the disk stalls: a write or a sync has not returned. Check the device; the node does not need a restart"
             );
         } else if was_stalled && !stall.is_stalled {
-            tracing::info!(%dir, "the disk answers promptly again");
+            tracing::info!(%dir, "the disk is responsive again");
         }
         let is_stuck = waited >= limit;
         waits.set_holds_up_node(is_stuck && self.may_report(image));
-        // The active controller's answers wait for the worker that opens logs and writes snapshots.
+        // The active controller's replies depend on the worker that opens logs and writes snapshots.
         if is_stuck && self.controller.is_active() && self.controller.voters().iter().count() > 1 {
-            tracing::warn!("this node stands down as the active controller, because its disk stalls");
+            tracing::warn!("this node resigns as the active controller, because its disk is stalled");
             self.controller.resign();
         }
     }
 
-    /// Has logs that had no room opened again. One such job waits at a time.
+    /// Submits a job that reopens the logs that failed for lack of disk space. The job clears `is_reopening`,
+    /// which limits the queue to one such job.
     fn reopen(&self, is_reopening: Arc<AtomicBool>) {
         let replicas = Arc::downgrade(&self.replicas);
         self.shell.jobs.submit(move || {
@@ -102,7 +106,8 @@ impl DiskWatch {
         });
     }
 
-    /// Whether the controller understands a report, and has other brokers to choose from.
+    /// Whether a disk report is useful: the cluster's feature level supports it, and there are other brokers to
+    /// move leaders to.
     fn may_report(&self, image: &MetadataImage) -> bool {
         image.takes_disk_health() && !is_alone(image, self.view.id())
     }
@@ -120,16 +125,18 @@ impl DiskWatch {
     }
 }
 
-/// Whether the disk counts as stalled. It goes on counting so for a while, lest leaders move with every slow sync.
+/// Decides whether the disk counts as stalled. A stall ends only after a period without slow operations, so
+/// that leaders do not move with every slow sync.
 #[derive(Debug, Default)]
 struct Stall {
     is_stalled: bool,
-    /// For how long the disk has answered promptly.
+    /// The time for which the disk has continuously had no slow operation.
     prompt_for: Duration,
 }
 
 impl Stall {
-    /// Takes one look, at which the oldest operation had `waited` so long.
+    /// Records one poll, at which the oldest pending disk operation had been running for `waited`. `limit` is
+    /// the stall threshold.
     fn note(&mut self, waited: Duration, limit: Duration) {
         let is_prompt = waited < limit / 2;
         self.prompt_for = if is_prompt { self.prompt_for + LOOK_INTERVAL } else { Duration::ZERO };

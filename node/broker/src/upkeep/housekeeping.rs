@@ -1,7 +1,9 @@
-//! What is done to logs while nobody asks: retention, removal of deleted files, checkpoints, compaction, disk space.
+//! The worker for background log maintenance: retention, removal of deleted files, checkpoints, compaction and
+//! disk space.
 //!
-//! One worker, away from requests. A turn looks at all partitions only when `log.retention.check.interval.ms` (five
-//! minutes by default) has passed, as Kafka's does; in between it touches those that have something to do.
+//! A single worker does all of it, off the request path. As in Kafka, retention visits all partitions only once
+//! per `log.retention.check.interval.ms` (five minutes by default). In between, the worker handles the
+//! partitions that have work pending.
 
 use crate::partition::{Partition, Shell};
 use crate::registration::Membership;
@@ -19,41 +21,43 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The longest time between two writes of recovery points and checkpoints, whatever
-/// `log.flush.offset.checkpoint.interval.ms` says.
+/// The longest time between two writes of recovery points and checkpoints, regardless of
+/// `log.flush.offset.checkpoint.interval.ms`.
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
-/// Directories that are removed in one turn, for which a node that stops has to wait.
+/// The maximum number of deleted log directories that one run of the worker removes, because a stopping node
+/// must wait for the run.
 const REMOVED_MAX: usize = 500;
 
-/// What the housekeeper looks after.
+/// The parts of a node that background maintenance operates on.
 #[derive(Debug)]
 pub struct House {
-    /// What cells use.
+    /// The clock, workers and queues that the node's partition cells share.
     pub shell: Arc<Shell>,
-    /// What the node knows.
+    /// The node's view of the metadata, settings and partitions.
     pub view: Arc<View>,
-    /// Its registration.
+    /// The node's registration with the controller.
     pub membership: Arc<Membership>,
-    /// Its data directory.
+    /// The node's data directory.
     pub data_dir: Arc<DataDir>,
-    /// The checkpoints of its partitions.
+    /// The checkpoints of the node's partitions.
     pub checkpoints: Checkpoints,
 }
 
-/// The worker.
+/// The background worker that runs retention, compaction, checkpoints and file removal for all logs of a node.
 #[derive(Debug)]
 pub(crate) struct Housekeeper {
     house: House,
     state: Mutex<State>,
 }
 
+/// The deadlines and pending work of the maintenance worker.
 #[derive(Debug, Default)]
 struct State {
     retention_at: Option<Instant>,
     cleaning_at: Option<Instant>,
     checkpoint_at: Option<Instant>,
-    /// When checkpoints of finished segments may be written again.
+    /// The earliest time for the next checkpoint of partitions that have rolled a segment.
     rolled_at: Instant,
     moving_points: MovingPoints,
     deleted: Deleted,
@@ -61,14 +65,14 @@ struct State {
     cleaner: Cleaner,
     clock_jumps: ClockJumps,
     is_disk_low: bool,
-    /// The housekeeper is told when the disk is full.
+    /// Whether the worker's notifier has been registered to fire when the disk becomes full.
     is_room_kept: bool,
-    /// When to look whether it still is.
+    /// The next time at which to check whether a full disk has free space again.
     restore_at: Instant,
 }
 
 impl Housekeeper {
-    /// A worker for `house`.
+    /// Creates the maintenance worker for the node that `context` describes.
     pub(crate) fn new(house: House) -> Self {
         Self { house, state: Mutex::default() }
     }
@@ -135,7 +139,8 @@ impl State {
             .max(Duration::from_millis(1))
     }
 
-    /// After the disk was full: looks whether it still is, and says when to look again.
+    /// While the disk is full, periodically tries to restore the spare space. Returns the time of the next
+    /// attempt, or `None` if the disk is not full.
     fn restore_room(&mut self, house: &House, now: Instant) -> Option<Instant> {
         let room = house.data_dir.spare_room();
         if !std::mem::replace(&mut self.is_room_kept, true) {
@@ -148,52 +153,56 @@ impl State {
         (!room.has_room()).then_some(self.restore_at)
     }
 
-    /// Warns once when the disk falls below the low-water mark, and once when it is above again.
+    /// Logs once when the free space falls below the low-water mark, and once when it rises above the mark
+    /// again.
     fn watch_disk(&mut self, house: &House) {
         match house.data_dir.is_low() {
-            // Of a full disk more has been said already.
+            // A full disk has already been reported more prominently.
             Ok(true) if !self.is_disk_low && house.data_dir.spare_room().has_room() => {
                 let available = house.data_dir.space().map_or(0, |space| space.available);
                 tracing::warn!(dir = %house.data_dir.path().display(), available, "the disk is nearly full: free space, or lower retention");
                 self.is_disk_low = true;
             }
             Ok(false) if self.is_disk_low => {
-                tracing::info!(dir = %house.data_dir.path().display(), "the disk is not nearly full any more");
+                tracing::info!(dir = %house.data_dir.path().display(), "the disk is no longer nearly full");
                 self.is_disk_low = false;
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "the disk does not say how full it is"),
+            Err(error) => tracing::warn!(%error, "cannot determine the disk's free space"),
         }
     }
 }
 
-/// Segments that retention has cut off, whose files wait until nobody reads them any more.
+/// Tracks the segments that retention has removed from their logs, whose files remain for a delay so that
+/// readers can finish.
 #[derive(Debug, Default)]
 struct Outdated {
-    /// The partitions that have some.
+    /// The partitions that have expired segments awaiting file removal.
     partitions: Vec<Arc<Partition>>,
-    /// When the next files go.
+    /// The time at which the next files are due for removal, or `None` if there are none.
     at: Option<Instant>,
 }
 
 impl Outdated {
-    /// Moves log starts as retention asks.
+    /// Advances the log start of each partition as retention requires, and schedules the removal of the expired
+    /// segments' files.
     fn retain(&mut self, house: &House, partitions: &[Arc<Partition>], now: Instant) {
         let time = house.shell.clock.ageing_time();
         let mut has_cut = false;
         for partition in partitions {
-            // A broken cell keeps its files.
+            // A failed cell retains its files.
             has_cut |= partition.retain(time).unwrap_or(false);
         }
         let has_doomed = |p: &&Arc<Partition>| p.with_log(|log| log.has_doomed()).unwrap_or(false);
         let outdated: Vec<_> = partitions.iter().filter(has_doomed).cloned().collect();
-        // The new log starts first: else a crash could bring back some of the segments and not others.
+        // Persist the new log starts first. Otherwise a crash could resurrect some of the segments but not
+        // others.
         if (has_cut || !outdated.is_empty()) && write_points(house) {
             (self.partitions, self.at) = (outdated, Some(now));
         }
     }
 
-    /// Removes the files whose time is over: the topic's `file.delete.delay.ms`.
+    /// Removes the files of expired segments once the topic's `file.delete.delay.ms` has passed.
     fn remove_due(&mut self, house: &House, now: Instant) {
         if self.at.is_none_or(|at| at > now) {
             return;
@@ -207,34 +216,35 @@ impl Outdated {
                 true
             }
             Ok(Err(error)) => {
-                tracing::warn!(topic = %partition.topic(), %error, "files of deleted segments stay");
+                tracing::warn!(topic = %partition.topic(), %error, "failed to remove the files of deleted segments");
                 false
             }
-            // Nothing is left, or the cell is broken.
+            // No expired segment remains, or the cell has failed.
             Ok(Ok(None)) | Err(_) => false,
         });
         self.at = next;
     }
 }
 
-/// The directories of deleted logs, which wait until their time is over.
+/// The directories of deleted logs that await removal after their delay.
 #[derive(Debug, Default)]
 struct Deleted {
-    /// In the order in which they came.
+    /// The directories to remove, in the order in which they were queued.
     waiting: VecDeque<Waiting>,
 }
 
 #[derive(Debug)]
 struct Waiting {
-    /// When its files go.
+    /// The time at which the directory is due for removal.
     at: Instant,
     dir: PathBuf,
     has_failed: bool,
 }
 
 impl Deleted {
-    /// Removes those whose time is over: the broker's `log.segment.delete.delay.ms`, as in Kafka not the topic's own,
-    /// which may be gone. It is for whoever still reads them.
+    /// Queues newly deleted logs, and removes the directories whose delay has passed. The delay lets current
+    /// readers finish. As in Kafka it is the broker's `log.segment.delete.delay.ms`, because the topic's own
+    /// setting may no longer exist.
     fn remove_due(&mut self, house: &House, now: Instant) {
         let later = now + interval(house.view.broker_config().log_delete_delay_ms);
         for DeletedLog { dir, is_read } in house.data_dir.take_deleted() {
@@ -244,14 +254,14 @@ impl Deleted {
             let Some(log) = self.waiting.pop_front_if(|log| log.at <= now) else { break };
             if let Err(error) = house.data_dir.remove_deleted(&log.dir) {
                 if !log.has_failed {
-                    tracing::warn!(dir = %log.dir.display(), %error, "files of a deleted topic stay; they are tried again");
+                    tracing::warn!(dir = %log.dir.display(), %error, "failed to remove the files of a deleted topic; will retry");
                 }
                 self.waiting.push_back(Waiting { at: later, has_failed: true, ..log });
             }
         }
     }
 
-    /// When there is something to do.
+    /// Returns the time at which the first queued directory is due for removal.
     fn next(&self) -> Option<Instant> {
         self.waiting.front().map(|log| log.at)
     }
@@ -271,7 +281,8 @@ fn write_points(house: &House) -> bool {
     }
 }
 
-/// Bounds what the next start reads, should this process end badly.
+/// Stores and flushes the checkpoints that are due, which bounds how much the next start must read after a
+/// crash.
 fn checkpoint(house: &House, partitions: &[Arc<Partition>]) {
     house.checkpoints.put(partitions.iter().filter(|partition| partition.take_snapshot_due()));
     house.checkpoints.flush();

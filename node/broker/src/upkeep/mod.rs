@@ -1,4 +1,4 @@
-//! Work on logs that no request asks for: retention, compaction, checkpoints, the search for damage.
+//! Background maintenance of logs: retention, compaction, checkpoints, scrubbing, and monitoring of the disk.
 
 pub mod checkpoints;
 pub(crate) mod cleaning;

@@ -1,12 +1,13 @@
-//! Moves the recovery points of active segments, so that a start after `kill -9` reads little.
+//! Advances the recovery points of active segments, so that a start after `kill -9` has little to read.
 //!
 //! ```text
 //!  grown ──▶ quiet, or much longer ──▶ written out in pieces ──▶ synced by the flusher ──▶ point and checkpoint stored
 //! ```
 //!
-//! A sync for every few MB would slow producers down, and one for every small log would keep the device busy. So only logs that
-//! have grown are watched, and a busy one is synced at most once in some seconds. Its bytes go to the device before the flusher
-//! is asked, because producers with `highwater.acks.durable` wait behind each of the flusher's syncs.
+//! A sync every few MB would slow producers down, and a sync for every small log would keep the device busy. So
+//! only logs that have grown are watched, and a busy log is synced at most once every few seconds. A log's
+//! bytes are written back to the device before the flusher is asked to sync it, because producers with
+//! `highwater.acks.durable` must wait for each of the flusher's syncs.
 
 use crate::partition::{Growth, Partition};
 use crate::storage::disk::Writeback;
@@ -18,49 +19,60 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// A log that is never quiet is flushed once it has grown by so many times `highwater.checkpoint.grown.bytes`,
+/// A log that is never idle is flushed once it has grown by this multiple of
+/// `highwater.checkpoint.grown.bytes`, and `BUSY_POLLS` polls have passed.
 const BUSY_GROWTH: u64 = 64;
-/// and no earlier than so many looks after its last flush. A short burst then meets no sync.
+/// The minimum number of polls between two flushes of a log that is never idle, so that a short burst causes no
+/// sync. An unfinished flush is also requested again after this many polls.
 const BUSY_LOOKS: u32 = 5;
 
-/// What the device is asked to write at once.
+/// The maximum number of bytes in one writeback request to the device.
 const PIECE_BYTES: usize = 8 << 20;
-/// How often the device's queue is looked at while it is full.
+/// How often the device's queue is polled while logs await writeback.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(2);
-/// How long a piece waits for room in that queue, which other processes may keep full.
+/// The longest time that a writeback request waits for space in the device's queue, which other processes may
+/// keep full.
 const QUEUE_WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// The logs whose recovery points are to move.
+/// Flushes the logs that have grown, so that their recovery points can advance.
 #[derive(Debug, Default)]
 pub(super) struct MovingPoints {
     watched: Vec<Watched>,
-    /// In the order in which they are written out.
+    /// The logs that await writeback to the device, in the order in which they are written.
     writing: VecDeque<Writing>,
     look_at: Instant,
     piece_written_at: Instant,
 }
 
+/// A log that has grown, and whose recovery point will advance after its next flush.
 #[derive(Debug)]
 struct Watched {
     partition: Weak<Partition>,
     stage: Stage,
 }
 
+/// The progress of a watched log towards a new recovery point.
+///
+/// A log starts in `Growing`. When it is idle or has grown much, it is written back and enters `Flushing`. When
+/// the flush completes, the recovery point is stored, and the log returns to `Growing` or is no longer watched.
+/// A flush that does not complete is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The log's end at the last look, and how many looks have found it longer.
+    /// The log may still be growing. Holds its end offset at the last poll, and the number of polls that found
+    /// it longer.
     Growing { end: Option<Offset>, looks: u32 },
-    /// The flusher was asked to sync up to here, so many looks ago.
+    /// The flusher was asked to sync the log up to the offset `through`, `polls` polls ago.
     Flushing { through: Offset, looks: u32 },
 }
 
+/// The file regions of one log that must be written back before the flusher syncs the log.
 #[derive(Debug)]
 struct Writing {
     partition: Weak<Partition>,
     regions: VecDeque<FileRegion>,
 }
 
-/// What a look decides about a log.
+/// The action that a poll chooses for a watched log.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Wait(Stage),
@@ -82,7 +94,7 @@ impl Stage {
                 Verdict::Wait(Self::Growing { end: Some(growth.end), looks: looks.saturating_add(1) })
             }
             Self::Flushing { through, .. } if growth.flushed >= through => Verdict::StorePoint,
-            // A cut of the log makes a flush count for nothing, so it is asked for again.
+            // A truncation of the log invalidates a flush, so request it again.
             Self::Flushing { looks: BUSY_LOOKS.., .. } => Verdict::Flush,
             Self::Flushing { through, looks } => Verdict::Wait(Self::Flushing { through, looks: looks + 1 }),
         }
@@ -90,7 +102,8 @@ impl Stage {
 }
 
 impl MovingPoints {
-    /// Does what is due. Returns the partitions whose recovery point and checkpoint are to be stored now.
+    /// Runs the writeback and the poll that are due. Returns the partitions whose recovery point and checkpoint
+    /// must be stored now.
     pub(super) fn turn(&mut self, house: &House, now: Instant) -> Vec<Arc<Partition>> {
         let grown = house.shell.grown.take().into_iter();
         self.watched.extend(grown.map(|partition| Watched { partition, stage: Stage::FRESH }));
@@ -102,7 +115,7 @@ impl MovingPoints {
         self.look(house.shell.grown.bytes_min())
     }
 
-    /// When there is something to do.
+    /// Returns the time at which the next writeback or poll is due, or `None` if no log is watched.
     pub(super) fn next(&self, now: Instant) -> Option<Instant> {
         if !self.writing.is_empty() {
             return Some(now + QUEUE_INTERVAL);
@@ -132,7 +145,8 @@ impl MovingPoints {
         flushed
     }
 
-    /// Asks the device to write the next piece if it has room, and the flusher to sync a log whose last piece that was.
+    /// Starts the writeback of the next part of a log, if the device's queue has space. After the log's last
+    /// part, asks the flusher to sync the log.
     fn write_piece(&mut self, writeback: &Writeback, now: Instant) {
         let Some(writing) = self.writing.front_mut() else { return };
         if let Some(region) = writing.regions.front_mut() {
@@ -141,7 +155,7 @@ impl MovingPoints {
             }
             self.piece_written_at = now;
             let len = region.len.min(PIECE_BYTES);
-            // Only a hint. Whatever is wrong with the file, the sync will find it.
+            // Writeback is only a hint. The sync detects any problem with the file.
             if let Ok(file) = region.file.handle() {
                 file.start_writeback(region.from, len as u64);
             }
@@ -165,7 +179,8 @@ impl MovingPoints {
 mod tests {
     use super::*;
 
-    /// At which look a log is flushed that has grown by so many bytes at each of them. One record is a byte.
+    /// Returns the index of the poll at which a log is first flushed, if it grows by `growths[i]` bytes before
+    /// poll `i`. Each record counts as one byte.
     fn flushed_at(growths: &[u64]) -> Option<usize> {
         let (mut stage, mut bytes) = (Stage::FRESH, 0);
         growths.iter().position(|more| {
@@ -181,7 +196,7 @@ mod tests {
     #[test]
     fn a_log_is_flushed_when_it_is_quiet_or_has_grown_much_for_a_while() {
         assert_eq!(flushed_at(&[10, 5, 0]), Some(2));
-        assert_eq!(flushed_at(&[10_000; 9]), Some(5), "a short burst meets no sync");
+        assert_eq!(flushed_at(&[10_000; 9]), Some(5), "a short burst causes no sync");
         assert_eq!(flushed_at(&[10; 70]), Some(63));
     }
 

@@ -1,9 +1,9 @@
-//! Reads finished segments again while nobody asks for them, so that damage is found as long as another replica has the
+//! Rereads sealed segments in the background, so that damage is found while another replica still has the
 //! records.
 //!
-//! A pass goes over the logs of all partitions, a piece at a time, with a rest behind each that keeps the pace at
-//! `highwater.scrub.bytes.per.second`. The next pass begins `highwater.scrub.interval.ms` after this one began. What is
-//! read here is not kept in memory.
+//! A pass covers the logs of all partitions in small reads, with a pause after each read that limits the rate
+//! to `highwater.scrub.bytes.per.second`. Passes start `highwater.scrub.interval.ms` apart. The scrubbed bytes
+//! are not cached in memory.
 
 use crate::partition::{Partition, Shell};
 use crate::runtime::background::{Bell, Worker};
@@ -18,13 +18,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The longest rest while there is nothing to do: the pace may be set meanwhile.
+/// The longest sleep of an idle scrubber, so that it notices a change of the scrub rate.
 const REST_MAX: Duration = Duration::from_secs(30);
 
-/// The least that is read at once, however slow the pace and however small `highwater.scrub.read.bytes.max`.
+/// The minimum size of one scrub read, regardless of the scrub rate and of `highwater.scrub.read.bytes.max`.
 const READ_BYTES_MIN: u64 = 1024;
 
-/// The worker.
+/// The background worker that rereads the sealed segments of all partitions to detect damage.
 #[derive(Debug)]
 pub(crate) struct Scrubber {
     shell: Arc<Shell>,
@@ -35,20 +35,20 @@ pub(crate) struct Scrubber {
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the next pass begins.
+    /// The time at which the next scrub pass starts.
     next_pass: Option<Instant>,
-    /// The logs that this pass has still to read.
+    /// The partitions that the current pass has yet to read.
     waiting: VecDeque<Weak<Partition>>,
     reading: Option<(Weak<Partition>, Scrub)>,
 }
 
 impl Scrubber {
-    /// For the partitions that this view knows.
+    /// Creates a scrubber for the partitions in `view`.
     pub(crate) fn new(shell: Arc<Shell>, view: Arc<View>) -> Self {
         Self { shell, view, state: Mutex::default(), bell: Bell::new() }
     }
 
-    /// What wakes the worker.
+    /// Returns the notifier that wakes the scrubber.
     pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
@@ -58,7 +58,7 @@ impl Worker for Scrubber {
     fn turn(&self) -> Option<Duration> {
         let config = self.view.broker_config();
         let pace = u64::try_from(config.scrub_bytes_per_second).unwrap_or(0);
-        // With a short interval, a new pace must be noticed well before a pass would be due.
+        // With a short scrub interval, a new rate must be noticed well before a pass would be due.
         let rest_max = REST_MAX.min(config.upkeep.scrub_interval / 5);
         if pace == 0 {
             return Some(rest_max);
@@ -72,14 +72,15 @@ impl Worker for Scrubber {
             }
             state.begin(&self.view, now);
         }
-        // Eight reads a second, but none so small that the seek costs more than the read.
+        // Aim for eight reads per second, but none so small that the seek costs more than the read.
         let bytes_max = u64::from(config.upkeep.scrub_read_bytes_max);
         let piece_bytes = (pace / 8).clamp(bytes_max / 16, bytes_max).max(READ_BYTES_MIN);
         let read = state.step(piece_bytes, &self.shell.integrity);
         if !state.is_busy() {
             self.shell.integrity.pass_ended(self.shell.clock.now().wall);
         }
-        // At a pace beyond what the disk gives there is no rest, and a node that stops waits for a piece at most.
+        // If the rate exceeds the disk's speed there is no pause, and a stopping node waits for at most one
+        // read.
         let took = self.shell.clock.mono().since(now);
         let due = Duration::from_micros(read.saturating_mul(1_000_000) / pace);
         Some(due.saturating_sub(took).max(Duration::from_millis(1)))
@@ -91,7 +92,8 @@ impl State {
         self.reading.is_some() || !self.waiting.is_empty()
     }
 
-    /// Begins a pass. Not always with the same log: a node that is often restarted comes to all of them in time.
+    /// Starts a scrub pass. The first log varies with the time, so that a node that restarts often eventually
+    /// scrubs all logs.
     fn begin(&mut self, view: &View, now: Instant) {
         self.next_pass = Some(now + view.broker_config().upkeep.scrub_interval);
         self.waiting = view.partition_table().all().iter().map(Arc::downgrade).collect();
@@ -101,15 +103,17 @@ impl State {
         }
     }
 
-    /// Reads a piece. How many bytes it had.
+    /// Scrubs about `read_bytes` of the current segment, and moves to the next segment at its end. Returns the
+    /// number of bytes verified.
     fn step(&mut self, piece_bytes: u64, integrity: &Integrity) -> u64 {
         let Some((partition, mut scrub)) = self.reading.take().or_else(|| self.next_log()) else { return 0 };
         let Some(served) = partition.upgrade() else { return 0 };
         let read = scrub.step(piece_bytes).unwrap_or_else(|error| {
             match error {
                 LogError::Corrupt(suspect) => served.examine(&suspect),
-                // A log that is being deleted, or a process without descriptors: the next pass comes here again.
-                error => tracing::debug!(topic = %served.topic(), %error, "a segment was not read again"),
+                // The log is being deleted, or the process is out of file descriptors. The next pass retries
+                // the segment.
+                error => tracing::debug!(topic = %served.topic(), %error, "failed to scrub a segment"),
             }
             0
         });
@@ -131,7 +135,8 @@ impl State {
     }
 }
 
-/// The next finished segment of a partition. A broken cell, and a log that was given up, have none.
+/// Starts a scrub of the partition's first sealed segment at or after `from`. Returns `None` if there is none,
+/// the cell has failed, or the log is deleted.
 fn next_segment(partition: &Partition, from: Offset) -> Option<Scrub> {
     partition.with_log(|log| if log.is_deleted() { None } else { log.scrub(from) }).ok().flatten()
 }

@@ -1,4 +1,4 @@
-//! The data directory: what an operator is told when it cannot be used.
+//! Tests of opening the data directory, and of the errors that an operator sees when it cannot be used.
 
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext};
@@ -41,14 +41,14 @@ fn a_directory_has_an_id_of_its_own_and_one_of_an_older_release_gets_one() {
     let root = tempfile::tempdir().unwrap();
     assert_eq!(open(&config(root.path())).unwrap().directory_id(), DirectoryId([7; 16]));
     let other = DataDirConfig { directory_id_if_new: DirectoryId([8; 16]), ..config(root.path()) };
-    assert_eq!(open(&other).unwrap().directory_id(), DirectoryId([7; 16]), "it keeps the id");
+    assert_eq!(open(&other).unwrap().directory_id(), DirectoryId([7; 16]), "the directory retains its id");
 
     let path = root.path().join("meta.properties");
     let text = std::fs::read_to_string(&path).unwrap();
     let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("directory.id")).collect();
     std::fs::write(&path, lines.join("\n")).unwrap();
     assert_eq!(open(&other).unwrap().directory_id(), DirectoryId([8; 16]));
-    assert_eq!(open(&config(root.path())).unwrap().directory_id(), DirectoryId([8; 16]), "it is stored");
+    assert_eq!(open(&config(root.path())).unwrap().directory_id(), DirectoryId([8; 16]), "the new id is persisted");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_directory_keeps_the_controllers_it_was_made_with() {
     assert_eq!(open(&config(alone.path())).unwrap().initial_controllers(), None);
     let later =
         DataDirConfig { initial_controllers_if_new: Some("1@a:1".to_owned()), ..config(alone.path()) };
-    assert_eq!(open(&later).unwrap().initial_controllers(), None, "whoever founded alone has founded alone");
+    assert_eq!(open(&later).unwrap().initial_controllers(), None, "a node that bootstrapped alone ignores initial controllers that are set later");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn somebody_elses_directory_is_left_alone() {
     std::fs::write(root.path().join("holiday.jpg"), b"x").unwrap();
     assert!(message(&config(root.path())).ends_with("it has holiday.jpg but no meta.properties"));
     std::fs::remove_file(root.path().join("holiday.jpg")).unwrap();
-    // Apache Kafka's.
+    // A `meta.properties` file as Apache Kafka writes it.
     std::fs::write(root.path().join("meta.properties"), "version=1\nnode.id=1\ncluster.id=k\n").unwrap();
     assert!(message(&config(root.path())).contains("no highwater.format"));
 }

@@ -1,4 +1,4 @@
-//! The partition log on real files: what a broker asks of it, told as stories.
+//! Tests of the partition log on real files: appends, reads, recovery, truncation and retention.
 
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, RealDisk, Submitted};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const TP: TopicPartition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
 
-/// A data directory with one log, which can be closed, crashed and opened again.
+/// A temporary data directory with one log, which a test can close, crash and reopen.
 struct House {
     root: tempfile::TempDir,
     config: LogConfig,
@@ -60,7 +60,8 @@ impl House {
         self.dir().open_log("t", TP, self.config.clone(), Timestamp(0))
     }
 
-    /// The process dies; the machine does not.
+    /// Simulates a process crash without a power loss: drops the log without closing it, and reopens the data
+    /// directory.
     fn crash(&mut self, log: Log) {
         drop(log);
         self.dir = None;
@@ -91,7 +92,7 @@ fn small_segments() -> LogConfig {
     LogConfig { segment_bytes: 1000, index_interval_bytes: 200, ..LogConfig::default() }
 }
 
-/// A batch with one record per timestamp, whose values are their offsets.
+/// Builds a batch with one record per timestamp. Each record's value is `value <offset>`.
 fn batch(base: Offset, epoch: i32, timestamps: &[i64], codec: Codec) -> StampedBatch {
     let mut builder = Builder::new(codec);
     for (i, timestamp) in timestamps.iter().enumerate() {
@@ -108,7 +109,7 @@ fn append(log: &mut Log, epoch: i32, timestamps: &[i64]) -> Result<Offset, LogEr
 fn append_batch(log: &mut Log, batch: &StampedBatch) -> Result<Offset, LogError> {
     match log.append(&batch.header, batch.head(), batch.rest(), Timestamp(0)) {
         Submitted::Done(result) => result.map(|appended| appended.end),
-        Submitted::Pending(_) => panic!("real files answer at once"),
+        Submitted::Pending(_) => panic!("appends to real files complete synchronously"),
     }
 }
 
@@ -120,7 +121,7 @@ fn fill(log: &mut Log, end: i64) {
     }
 }
 
-/// The offsets of all records that a reader sees from `from` on.
+/// Reads the log once from `from`, checks each record's value, and returns the records' offsets.
 fn offsets(log: &Log, from: i64, bytes_max: usize, until: i64) -> Vec<i64> {
     let plan = log.read(Offset(from), bytes_max, Offset(until), true).unwrap();
     let mut bytes = Vec::new();
@@ -144,7 +145,7 @@ fn offsets(log: &Log, from: i64, bytes_max: usize, until: i64) -> Vec<i64> {
     found
 }
 
-/// The sizes of the batches that are in a plan from beginning to end.
+/// Returns the sizes of the batches that `plan` contains completely.
 fn batch_sizes(plan: &ReadPlan) -> impl Iterator<Item = usize> {
     let mut bytes = Vec::new();
     for region in &plan.regions {
@@ -186,7 +187,8 @@ fn what_is_appended_is_read_from_any_offset_across_segments() {
     assert!(matches!(log.read(Offset(101), 1, Offset(101), true), Err(LogError::OutOfRange { .. })));
 }
 
-/// A limit falls inside a batch as a rule; what the index knows of boundaries spares sending that batch twice.
+/// A byte limit usually falls inside a batch. Ending the read at a batch boundary from the index avoids sending
+/// that batch twice.
 #[test]
 fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
     let house = House::new(LogConfig { segment_bytes: 300 << 10, ..LogConfig::default() });
@@ -201,15 +203,15 @@ fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
             let plan = log.read(Offset(from), bytes_max, Offset(16_000), true).unwrap();
             assert!(plan.bytes <= bytes_max && plan.bytes_there <= bytes_max);
             let whole: usize = batch_sizes(&plan).sum();
-            assert_eq!(plan.bytes, whole, "from {from}: no batch is cut");
+            assert_eq!(plan.bytes, whole, "from {from}: no batch is split");
             let found = offsets(&log, from, bytes_max, 16_000);
             let end = from + i64::try_from(found.len()).unwrap();
             assert_eq!(found, (from..end).collect::<Vec<_>>());
             if end < 16_000 {
-                assert_eq!(plan.bytes_there, bytes_max, "who waits for so much has it");
+                assert_eq!(plan.bytes_there, bytes_max, "a fetch that waits for this many bytes is satisfied");
                 assert!(plan.bytes + (8 << 10) > bytes_max, "at most an index interval is left out");
             }
-            // Another reader far away in between.
+            // Interleave a read at a distant offset.
             assert_eq!(offsets(&log, 16_000 - from / 2 * 2 - 2, 100, 16_000)[0], 16_000 - from / 2 * 2 - 2);
             (from, reads) = (end, reads + 1);
         }
@@ -222,7 +224,7 @@ fn the_first_batch_is_whole_if_wanted_and_the_limit_holds_for_the_rest() {
     let house = House::new(LogConfig::default());
     let (mut log, _) = house.open();
     fill(&mut log, 100);
-    assert_eq!(offsets(&log, 4, 1, 100), [4, 5], "a batch larger than the limit comes whole");
+    assert_eq!(offsets(&log, 4, 1, 100), [4, 5], "a batch larger than the limit is returned complete");
     assert!(log.read(Offset(4), 1, Offset(100), false).unwrap().regions.is_empty());
     let plan = log.read(Offset(0), 500, Offset(100), true).unwrap();
     assert_eq!(plan.bytes, 500);
@@ -239,7 +241,7 @@ fn a_clean_restart_reads_nothing_and_goes_on_where_it_ended() {
     let (mut log, report) = house.open();
     assert_eq!(report.cut, None);
     assert_eq!(report.indexes_rebuilt, 0);
-    assert!(report.bytes_read < 400, "only what lies behind the last index entry: {}", report.bytes_read);
+    assert!(report.bytes_read < 400, "only the bytes after the last index entry are read: {}", report.bytes_read);
     assert_eq!(log.end(), Offset(100));
     fill(&mut log, 120);
     assert_eq!(offsets(&log, 50, 1 << 20, 120), (50..120).collect::<Vec<_>>());
@@ -294,7 +296,7 @@ fn a_bad_batch_in_front_of_good_ones_is_corruption_and_nothing_is_cut() {
         let error = house.try_open().unwrap_err();
         assert!(matches!(error, LogError::Corrupt(_)), "byte {at}: {error}");
         assert!(error.to_string().contains("00000000000000000000.log is corrupt at byte 0"), "{error}");
-        assert_eq!(std::fs::read(&path).unwrap(), bytes, "nothing was cut");
+        assert_eq!(std::fs::read(&path).unwrap(), bytes, "nothing was truncated");
         bytes[at] ^= 1;
     }
     std::fs::write(&path, &bytes).unwrap();
@@ -311,7 +313,7 @@ fn missing_or_bad_bytes_below_the_recovery_point_are_corruption() {
     let path = house.file(&last);
     let bytes = std::fs::read(&path).unwrap();
     std::fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
-    assert!(matches!(house.try_open(), Err(LogError::Corrupt(_))), "a cut segment");
+    assert!(matches!(house.try_open(), Err(LogError::Corrupt(_))), "a truncated segment");
     std::fs::remove_file(&path).unwrap();
     assert!(matches!(house.try_open(), Err(LogError::Corrupt(_))), "a lost segment");
     std::fs::write(&path, &bytes).unwrap();
@@ -362,12 +364,12 @@ fn a_truncated_log_ends_at_a_batch_and_goes_on_in_a_new_epoch() {
     assert_eq!(
         log.truncate_to(Offset(200), Timestamp(0)).unwrap(),
         Offset(100),
-        "beyond the end is nothing to cut"
+        "truncating beyond the end has no effect"
     );
     assert_eq!(
         log.truncate_to(Offset(51), Timestamp(0)).unwrap(),
         Offset(50),
-        "the batch of 50 and 51 goes whole"
+        "the batch of 50 and 51 is removed entirely"
     );
     assert_eq!(log.flushed_through(), Offset(50));
     while log.end().0 < 70 {
@@ -528,7 +530,7 @@ fn retention_takes_whole_old_segments_and_the_log_start_stays_moved() {
     );
     log.advance_log_start(stats[1].end, now).unwrap();
     house.dir().recovery_points().write().unwrap();
-    assert!(house.files().contains(&"00000000000000000000.log".to_owned()), "readers have time");
+    assert!(house.files().contains(&"00000000000000000000.log".to_owned()), "the file remains until the delete delay has passed");
     assert_eq!(log.remove_doomed(now).unwrap(), Some(Timestamp(now.0 + 500)));
     assert_eq!(log.remove_doomed(Timestamp(now.0 + 500)).unwrap(), None);
     assert!(!house.files().contains(&"00000000000000000000.log".to_owned()));
@@ -540,7 +542,7 @@ fn retention_takes_whole_old_segments_and_the_log_start_stays_moved() {
     house.dir().recovery_points().write().unwrap();
     house.crash(log);
     let (mut log, _) = house.open();
-    assert_eq!((log.log_start(), log.end()), (Offset(100), Offset(100)), "offsets are never given again");
+    assert_eq!((log.log_start(), log.end()), (Offset(100), Offset(100)), "offsets are never reused");
     assert_eq!(house.files().iter().filter(|f| f.ends_with(".log")).count(), 1);
     append(&mut log, 0, &[1]).unwrap();
     assert_eq!(offsets(&log, 100, 1 << 20, 101), [100]);
@@ -592,8 +594,8 @@ fn a_batch_is_found_without_the_log() {
     let (mut log, _) = house.open();
     fill(&mut log, 3000);
     for offset in (0..3000).map(Offset) {
-        let search = log.search(offset).expect("the log has it");
-        let expected = log.batches_from(offset).next().expect("the log has it").unwrap().header;
+        let search = log.search(offset).expect("the offset is in the log");
+        let expected = log.batches_from(offset).next().expect("the offset is in the log").unwrap().header;
         assert_eq!(search.run().unwrap(), Searched::Found(expected), "{offset}");
     }
     assert!(log.search(Offset(3000)).is_none());
@@ -607,16 +609,16 @@ fn a_failed_sync_poisons_the_log_at_once() {
     let job = log.flush_job(FlushScope::All).unwrap();
     assert!(log.flushed(&job.note, Err(std::io::ErrorKind::Other.into())).is_err());
     assert!(matches!(append(&mut log, 0, &[1]), Err(LogError::Poisoned { .. })));
-    assert!(log.flush_job(FlushScope::All).is_none(), "no second sync, which would lie");
+    assert!(log.flush_job(FlushScope::All).is_none(), "a second sync would falsely report success");
     assert_eq!(log.flushed_through(), Offset(0));
-    assert!(log.close().is_err(), "a poisoned log is never closed in order");
+    assert!(log.close().is_err(), "a poisoned log is never closed cleanly");
 }
 
 #[test]
 fn a_segment_that_goes_while_it_waits_for_its_sync_needs_none() {
     let house = House::new(LogConfig { file_delete_delay_ms: 0, ..small_segments() });
     let (mut log, _) = house.open();
-    // More files than may be open: those of the oldest segments are closed.
+    // Create more files than may be open, so that the files of the oldest segments are closed.
     fill(&mut log, 1000);
     let job = log.flush_job(FlushScope::All).unwrap();
     log.advance_log_start(Offset(900), Timestamp(1)).unwrap();
@@ -703,7 +705,7 @@ fn a_sync_that_a_deletion_overtakes_is_no_disk_failure() {
     let gone = house.dir().take_deleted();
     house.dir().remove_deleted(&gone[0].dir).unwrap();
     let result = job.run(&*house.dir().context().disk);
-    assert!(result.is_err(), "its directory is gone");
+    assert!(result.is_err(), "the log's directory was deleted");
     assert_eq!(
         log.flushed(&job.note, result).unwrap(),
         Offset(0),
@@ -711,7 +713,8 @@ fn a_sync_that_a_deletion_overtakes_is_no_disk_failure() {
     );
 }
 
-/// The log of another partition of the same shape: the same offsets and sizes, other records.
+/// Creates the log of partition 1 with the same offsets and batch sizes as the log under test, but different
+/// records.
 fn neighbour(house: &House) -> Log {
     let tp = TopicPartition { partition: PartitionIndex(1), ..TP };
     let (mut log, _) = house.dir().open_log("t", tp, house.config.clone(), Timestamp(0)).unwrap();
@@ -722,7 +725,7 @@ fn neighbour(house: &House) -> Log {
     log
 }
 
-/// Puts a file of the other partition in the place of this one's.
+/// Simulates a misdirected write: overwrites the file `name` of the log under test with that of partition 1.
 fn misdirect(house: &House, name: &str) {
     let other = house.root.path().join("data/t-1").join(name);
     std::fs::copy(other, house.file(name)).unwrap();
@@ -731,7 +734,7 @@ fn misdirect(house: &House, name: &str) {
 fn cause_of(result: Result<impl std::fmt::Debug, LogError>) -> String {
     match result {
         Err(LogError::Corrupt(corruption)) => corruption.to_string(),
-        other => panic!("batches of another partition pass for this one's: {other:?}"),
+        other => panic!("batches of another partition were accepted as this partition's: {other:?}"),
     }
 }
 
@@ -746,7 +749,7 @@ fn a_finished_segment_of_another_partition_is_refused_when_it_is_read() {
     misdirect(&house, &format!("{:020}.log", second.base.0));
     let (log, _) = house.open();
     let read = |from: Offset| log.read(from, 1 << 20, from.plus(2), true);
-    // Behind the last entry of an index nothing is known; all before it is.
+    // The batches after the last index entry cannot be verified; all earlier batches can.
     for from in (second.base.0..second.end.0 - 4).step_by(2) {
         let cause = cause_of(read(Offset(from)));
         assert!(cause.contains("are not those that were appended here"), "{cause}");

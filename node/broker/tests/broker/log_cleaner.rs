@@ -1,4 +1,4 @@
-//! Compaction on real files: what stays, where, and for how long.
+//! Tests of log compaction on real files: which records are retained, at which offsets, and for how long.
 
 use highwater_broker::storage::disk::{RealDisk, Submitted};
 use highwater_broker::storage::log::{
@@ -45,7 +45,7 @@ fn open(root: &std::path::Path, config: LogConfig) -> (DataDir, Log) {
     (dir, log)
 }
 
-/// Appends one batch of these keys and values.
+/// Appends one batch with a record for each key and value in `pairs`.
 fn put(log: &mut Log, codec: Codec, pairs: &[(&str, Option<&str>)]) {
     let mut builder = Builder::new(codec);
     for (key, value) in pairs {
@@ -64,7 +64,7 @@ fn rules(log: &Log) -> CleaningRules {
     CleaningRules { bound: log.end(), producer_batches: Default::default(), keys_max: 1000 }
 }
 
-/// One whole pass, in small steps; whether there was anything to do.
+/// Runs one complete compaction pass in small steps. Returns `false` if the log needed no compaction.
 fn clean_with(log: &mut Log, rules: CleaningRules, now: i64) -> bool {
     let Some(cleaning) = log.plan_cleaning(rules, Timestamp(now)) else { return false };
     carry_out(log, cleaning);
@@ -87,7 +87,7 @@ fn clean(log: &mut Log, now: i64) -> bool {
     clean_with(log, rules, now)
 }
 
-/// Every record of the log: offset, key, value.
+/// Returns the offset, key and value of every record in the log.
 fn contents(log: &Log) -> Vec<(i64, String, Option<String>)> {
     let plan = log.read(log.log_start(), 1 << 20, log.end(), true).unwrap();
     regions(&plan.regions)
@@ -140,8 +140,8 @@ fn the_newest_record_of_each_key_stays_at_its_offset() {
         ];
         assert_eq!(contents(&log), want, "{codec:?}");
         assert_eq!((log.end(), log.cleaned_through()), (end, Offset(21)));
-        assert_eq!(regions(&before.regions), all, "whoever reads meanwhile reads on");
-        assert!(!clean(&mut log, 0), "what is clean is not cleaned again");
+        assert_eq!(regions(&before.regions), all, "a read planned before the compaction still sees the old records");
+        assert!(!clean(&mut log, 0), "a clean log is not compacted again");
         log.close().unwrap();
         drop(log);
         dir.close().unwrap();
@@ -197,7 +197,7 @@ fn a_tombstone_neither_ages_nor_goes_while_a_replica_is_away() {
     let (_dir, mut log) = open(root.path(), compacted());
     put(&mut log, Codec::None, &[("gone", Some("1"))]);
     put(&mut log, Codec::None, &[("gone", None)]);
-    // The first pass with all replicas sets the horizon, to 6000.
+    // The first pass with all replicas in sync sets the delete horizon, to 6000.
     for (now, are_all_in_sync, left) in [(0, false, 1), (5000, true, 1), (7000, false, 1), (7000, true, 0)] {
         put(&mut log, Codec::None, &[("end", Some("x"))]);
         log.roll(Timestamp(0)).unwrap();
@@ -215,7 +215,7 @@ fn nothing_at_or_above_the_bound_and_nothing_too_young_is_touched() {
         put(&mut log, Codec::None, &[("k", Some("v"))]);
         log.roll(Timestamp(0)).unwrap();
     }
-    assert!(!clean(&mut log, 100), "records are of time 1: not old enough");
+    assert!(!clean(&mut log, 100), "records with timestamp 1 are not old enough");
     let two = CleaningRules { bound: Offset(2), ..rules(&log) };
     assert!(clean_with(&mut log, two, 101));
     assert_eq!(contents(&log).iter().map(|r| r.0).collect::<Vec<_>>(), [1, 2, 3]);
@@ -249,7 +249,8 @@ fn markers_and_the_last_batches_of_producers_stay() {
     assert_eq!((batches[0].producer_id, batches[0].base_sequence), (ProducerId(4), Sequence(9)));
 }
 
-/// Twelve batches of one producer, each in a segment of its own. Only the first has a key that nothing replaces.
+/// Appends twelve batches of one idempotent producer, each in its own segment, and returns their headers. Only
+/// the first batch has a key that no later record supersedes.
 fn numbered_batches(log: &mut Log) -> Vec<BatchHeader> {
     for sequence in 0..12 {
         let mut builder =
@@ -273,7 +274,8 @@ fn producers_of(log: &Log) -> Producers {
     producers
 }
 
-/// The producer has heard of none of its last five batches. Any number of them may be committed, and the others may be cut.
+/// The producer has received no acknowledgement for its last five batches. Any number of them may be committed,
+/// and the rest may be truncated.
 #[test]
 fn a_producer_goes_on_with_a_replica_that_knows_only_the_compacted_log() {
     for committed in 7..=12 {
@@ -284,7 +286,7 @@ fn a_producer_goes_on_with_a_replica_that_knows_only_the_compacted_log() {
         let producers = producers_of(&log);
         let rules =
             CleaningRules { bound, producer_batches: producers.batches_to_keep(bound), ..rules(&log) };
-        let cleaning = log.plan_cleaning(rules, Timestamp(0)).expect("all of it is dirty");
+        let cleaning = log.plan_cleaning(rules, Timestamp(0)).expect("the entire log is dirty");
         carry_out(&mut log, cleaning);
         log.truncate_to(bound, Timestamp(0)).unwrap();
 
@@ -303,12 +305,13 @@ fn a_producer_goes_on_with_a_replica_that_knows_only_the_compacted_log() {
         assert_eq!(
             emptied.count(),
             (committed - 7).max(1),
-            "no other batch of the producer stays for nothing"
+            "no other empty batch of the producer is retained"
         );
     }
 }
 
-/// Its clients would try the codec on nothing, and stop there for ever.
+/// If an emptied batch retained its codec, consumers would try to decompress an empty payload and stall at that
+/// batch forever.
 #[test]
 fn a_batch_that_stays_without_records_has_no_codec() {
     let temp = tempfile::tempdir().unwrap();
@@ -325,10 +328,10 @@ fn a_batch_that_stays_without_records_has_no_codec() {
     let kept = log.batches_from(Offset(0)).next().expect("the producer's last batch").unwrap().header;
     assert_eq!((kept.base_offset, kept.record_count), (Offset(0), 0));
     assert_eq!(kept.attributes.codec(), Ok(Codec::None));
-    assert_eq!(kept.max_timestamp, Timestamp(5), "by which its producer's time is reckoned");
+    assert_eq!(kept.max_timestamp, Timestamp(5), "the timestamp is retained, because the producer's expiry counts from it");
 }
 
-/// Kafka's `>`: a ratio of 1 is how a log is kept from being cleaned.
+/// As in Kafka, the dirty ratio must strictly exceed the minimum, so a minimum ratio of 1 prevents compaction.
 #[test]
 fn a_log_that_is_no_more_than_as_dirty_as_allowed_is_left_alone() {
     let temp = tempfile::tempdir().unwrap();
@@ -354,7 +357,7 @@ fn more_keys_than_a_pass_remembers_take_several_passes() {
     let rules = CleaningRules { keys_max: 20, ..rules(&log) };
     while clean_with(&mut log, rules.clone(), 0) {
         passes += 1;
-        assert!(passes < 50, "each pass gets further");
+        assert!(passes < 50, "each pass makes progress");
     }
     assert!(passes > 3);
     let found = contents(&log);

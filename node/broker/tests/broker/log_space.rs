@@ -1,4 +1,4 @@
-//! What logs take of a disk, and what they give back.
+//! Tests of how much disk space logs allocate, and of when they release preallocated space.
 
 use highwater_broker::storage::disk::{Disk, OpenMode, RealDisk, Submitted};
 use highwater_broker::storage::log::{DataDir, DataDirConfig, Log, LogConfig, LogContext};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 const TP: TopicPartition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
 const NOW: Timestamp = Timestamp(0);
 
-/// What a file system may take for itself: block maps, and a last block that is not full.
+/// The tolerance for a file system's own overhead: block maps and a partly filled last block.
 const OVERHEAD_BYTES: u64 = 64 << 10;
 
 fn open_dir(path: &Path) -> DataDir {
@@ -35,7 +35,7 @@ fn open_log(dir: &DataDir, config: &LogConfig) -> Log {
     dir.open_log("t", TP, config.clone(), NOW).unwrap().0
 }
 
-/// Appends records of 100 KB until the log holds `bytes`.
+/// Appends records of 100 KB until the log's size is at least `bytes`.
 fn fill(log: &mut Log, bytes: u64) {
     while log.size_bytes() < bytes {
         let mut builder = Builder::new(Codec::None);
@@ -46,7 +46,7 @@ fn fill(log: &mut Log, bytes: u64) {
     }
 }
 
-/// What the log's files hold, and what they take of the device.
+/// Returns the total length of the log's segment files, and the bytes allocated for them on the device.
 fn held_and_taken(log: &Log) -> (u64, u64) {
     let files = RealDisk.list(log.dir()).unwrap();
     let batches = files.iter().filter(|file| file.name.ends_with(".log"));
@@ -59,7 +59,7 @@ fn assert_nothing_reserved(log: &Log) {
     assert!(taken <= held + OVERHEAD_BYTES, "{held} bytes take {taken}");
 }
 
-/// Whether the file system below can reserve blocks for a file at all.
+/// Whether the file system of `root` supports preallocating blocks for a file.
 fn can_reserve(root: &Path) -> bool {
     let file = RealDisk.open(&root.join("probe"), OpenMode::CreateNew).unwrap();
     let can = file.preallocate(0, 1 << 20).is_ok();
@@ -124,7 +124,7 @@ fn what_is_preallocated_is_no_more_than_the_log_holds_and_is_given_back() {
     log.close().unwrap();
     assert_nothing_reserved(&log);
 
-    // The process dies, and the next one finds what it had reserved.
+    // Simulate a crash: the next process finds the blocks that this one preallocated.
     drop(log);
     let mut log = open_log(&dir, &config);
     fill(&mut log, 6 << 20);

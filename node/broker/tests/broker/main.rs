@@ -1,4 +1,4 @@
-//! The broker as a library, on a real disk.
+//! Integration tests of the broker library on a real disk.
 
 mod data_dir;
 mod log;

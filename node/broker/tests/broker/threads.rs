@@ -1,7 +1,7 @@
-//! Three nodes on real threads, which give way after each unlock: whatever can be overtaken there is overtaken.
+//! Runs three nodes on real threads that yield after each unlock, to provoke every race that an unlock allows.
 //!
-//! The simulators have one thread and cannot show this. A wrong order fails an assertion of the node or of a client here, and a lost
-//! wake-up leaves a client waiting for ever.
+//! The simulators are single-threaded and cannot find these races. Here a wrong order fails an assertion in a
+//! node or client, and a lost wake-up leaves a client waiting forever.
 
 use bytes::Bytes;
 use highwater_broker::broker::Broker;
@@ -33,10 +33,11 @@ const TOPIC: &str = "orders";
 const PRODUCERS: i64 = 3;
 const ROUNDS: i32 = 100;
 
-/// Only a test that hangs takes so long.
+/// The test timeout, which is so long that only a hanging test reaches it.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// A yield does nothing while cores are free, so now and then a thread sleeps for as long as a commit takes.
+/// Lets other threads run after an unlock. A yield has no effect while cores are free, so the thread
+/// occasionally sleeps for about the duration of a commit.
 fn give_way() {
     thread_local! { static UNLOCKS: Cell<u32> = const { Cell::new(0) }; }
     if UNLOCKS.replace(UNLOCKS.get() + 1).is_multiple_of(23) {
@@ -46,7 +47,7 @@ fn give_way() {
     }
 }
 
-/// A store that keeps nothing, which a node must bear.
+/// A `MetaStore` that discards all writes, which a node must tolerate.
 #[derive(Debug)]
 struct Forgetful;
 
@@ -74,7 +75,7 @@ async fn listen() -> (TcpListen, u16) {
     (listener, port)
 }
 
-/// The brokers, each with its port for clients.
+/// Starts three brokers under `dir`, and returns each with its client port.
 async fn start(dir: &Path) -> Vec<(Broker, u16)> {
     let doors = [listen().await, listen().await, listen().await];
     let voters: Vec<_> = (0..)
@@ -110,7 +111,7 @@ async fn start(dir: &Path) -> Vec<(Broker, u16)> {
             move_door: None,
             control: tokio::runtime::Handle::current(),
         };
-        // As tasks, the workers run on the threads that give way.
+        // Run the workers as tasks, so that they use the threads that yield after unlocks.
         let runtime = Runtime { workers: Workers::Tasks, ..Runtime::real() };
         brokers.push((
             Broker::start_on(runtime, setup, platform, vec![("PLAINTEXT".into(), clients)]).unwrap(),
@@ -126,14 +127,16 @@ struct Client {
 }
 
 impl Client {
-    /// The topic's id and the place of its leader, as the first node knows them.
+    /// Returns the test topic's id and the index of its leader in `brokers`, according to the first node's
+    /// metadata.
     fn topic(&self) -> Option<(Uuid, usize)> {
         let image = self.brokers[0].0.node().image();
         let topic = image.topic(TOPIC)?;
         Some((Uuid(topic.id.0), topic.partitions.get(&PartitionIndex(0))?.leader?.0 as usize))
     }
 
-    /// Asks the leader until the answer is good. A busy machine may cause elections.
+    /// Sends a request to the partition leader, and retries until it succeeds. Retries are needed because a
+    /// busy machine may cause elections.
     async fn ask<R: Request>(
         &mut self,
         request: impl Fn(Uuid) -> R,
@@ -171,7 +174,8 @@ impl Client {
         self.ask(|_| request.clone(), |answer| answer.topics[0].error_code).await;
     }
 
-    /// Each change is a commit of metadata, which every node must publish in order.
+    /// Changes the topic setting `name` repeatedly. Each change is a metadata commit, which every node must
+    /// publish in order.
     async fn configure(mut self, name: &str) {
         for round in 0..ROUNDS {
             let config = wire::IncrementalAlterConfigsRequestAlterableConfig {
@@ -210,7 +214,8 @@ impl Client {
         }
     }
 
-    /// No deadline ends a fetch here: only a wake-up does.
+    /// Consumes all records and checks their order. The fetches have no effective timeout, so only a wake-up
+    /// completes them.
     async fn consume(mut self) {
         let (mut fetch_offset, mut sequences) = (0, SortedMap::new());
         while fetch_offset < PRODUCERS * i64::from(ROUNDS) {
@@ -274,10 +279,11 @@ fn nothing_depends_on_who_runs_first_after_an_unlock() {
         .build()
         .unwrap();
     let ended = runtime.block_on(async { tokio::time::timeout(PATIENCE, stress(dir.path())).await });
-    ended.expect("somebody waits for ever: a wake-up was lost, or a worker has panicked");
+    ended.expect("the test hangs: a wake-up was lost, or a worker has panicked");
 }
 
-/// The active controller has fenced its own broker, and cannot carry that out because its jobs wait for a disk.
+/// The active controller has fenced its own broker, but cannot apply the fencing because its job worker is
+/// blocked, as by a slow disk. The broker must lose its lease anyway.
 #[test]
 fn a_controller_that_is_behind_with_its_jobs_gives_a_fenced_broker_no_lease() {
     let dir = tempfile::tempdir().unwrap();
@@ -289,7 +295,7 @@ fn a_controller_that_is_behind_with_its_jobs_gives_a_fenced_broker_no_lease() {
         assert!(std::time::Instant::now() < deadline, "{what}");
         std::thread::sleep(Duration::from_millis(10));
     };
-    // A busy machine may cause an election. Then the next controller is tried.
+    // A busy machine may cause an election. In that case, retry with the next controller.
     loop {
         let mut nodes = brokers.iter().map(|(broker, _)| broker.node());
         let Some(node) = nodes.find(|node| node.controller().is_active() && node.membership().holds_lease())

@@ -1,19 +1,21 @@
-//! Writes the batches above the recovery point once more, while recovery walks them.
+//! Rewrites the batches after the recovery point in place while recovery scans them.
 //!
-//! The process before may have died of a failed sync. That leaves pages that read well, count as clean and are not on the
-//! device: a sync would answer `Ok` for them and write nothing (ST-01). Written again they are dirty, and the next sync means
-//! what it says. Whether the page cache is the old one is not asked: a disk that fails may have kept that from being noted, too.
+//! The previous process may have died of a failed sync. A failed sync leaves pages that are readable and marked
+//! clean but are not on the device, so another sync would return `Ok` without writing them (ST-01). Rewriting
+//! the pages marks them dirty, and the next sync really persists them. Recovery rewrites them whether or not
+//! the page cache survived, because a failing disk may also have prevented the node from recording that.
 
 use super::error::LogError;
 use super::file::SegmentFile;
 
-/// The batches of one segment file that are still to be written.
+/// Buffers the batches that recovery has read from one segment file, and writes them back at the same
+/// positions.
 pub(super) struct Renewal<'a> {
     file: &'a SegmentFile,
-    /// Where `gathered` lies in the file.
+    /// The file position of the first byte of `buffer`.
     position: u64,
     gathered: Vec<u8>,
-    /// Shorter batches are gathered into writes of this size.
+    /// The buffer size at which the buffered batches are written, so that small batches share one write.
     write_bytes: usize,
 }
 
@@ -22,7 +24,8 @@ impl<'a> Renewal<'a> {
         Self { file, position: 0, gathered: Vec::new(), write_bytes }
     }
 
-    /// Takes a batch that was read at `position`.
+    /// Buffers a batch that was read at `position`. Flushes the buffer first if it is full or the batch is not
+    /// adjacent to it.
     pub(super) fn add(&mut self, position: u64, batch: &[u8]) -> Result<(), LogError> {
         let is_adjacent = position == self.position + self.gathered.len() as u64;
         if !is_adjacent || self.gathered.len() >= self.write_bytes {
@@ -33,7 +36,7 @@ impl<'a> Renewal<'a> {
         Ok(())
     }
 
-    /// Writes what was gathered.
+    /// Writes the buffered batches to the file, without syncing it, and empties the buffer.
     pub(super) fn write(&mut self) -> Result<(), LogError> {
         if self.gathered.is_empty() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Opening a corrupt log of which there is no other copy: what can be read of it is served.
+//! Salvages a corrupt log that has no other replica: recovery skips the damaged ranges, so that the readable
+//! records can be served.
 
 use super::Damage;
 use super::error::{Corruption, LogError};
@@ -8,8 +9,9 @@ use super::scan::continuation;
 use super::trust::Hole;
 use highwater_core::ids::Offset;
 
-/// Finds where the log goes on behind damage at which a walk has ended, and has the file's readers step over it. `next` is
-/// the offset that comes behind the segment.
+/// Finds the first intact batch after the corruption at which `walk` stopped, and marks the bytes in between as
+/// a hole that the file's readers skip. `len` is the file's length, and `next` is the first offset after the
+/// segment.
 pub(super) fn step_over(
     file: &SegmentFile,
     walk: &Walk,

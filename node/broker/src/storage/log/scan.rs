@@ -1,4 +1,5 @@
-//! Walking the batches of a segment file, with or without reading their records.
+//! Scans the batches of a segment file: `HeaderIter` reads only their headers, and `BatchScanner` reads and
+//! validates complete batches.
 
 use super::file::SegmentFile;
 use super::trust::{Hole, hole_at};
@@ -8,13 +9,13 @@ use highwater_core::ids::{LeaderEpoch, Offset};
 use std::io;
 use std::sync::Arc;
 
-/// How much one read takes when only headers are wanted.
+/// The size of one file read in a scan that needs only batch headers.
 const HEADERS_WINDOW_BYTES: usize = 8 * 1024;
 
-/// How much one read takes when whole batches are checked.
+/// The maximum read-ahead of one file read in a scan that validates complete batches.
 const BATCHES_WINDOW_BYTES: usize = 1024 * 1024;
 
-/// A batch's header and where it is.
+/// A batch's header together with the batch's position in its segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Located {
     /// The position of the batch's first byte in its segment.
@@ -24,13 +25,13 @@ pub struct Located {
 }
 
 impl Located {
-    /// The position behind the batch.
+    /// Returns the file position just after the batch's last byte.
     pub const fn end(&self) -> u64 {
         self.position + self.header.size_bytes() as u64
     }
 }
 
-/// A reader's window into a file: batches one after another, bytes read in large pieces.
+/// A read-ahead buffer over a file, so that a sequential scan of batches needs only a few large reads.
 #[derive(Debug)]
 struct Window {
     file: Arc<dyn DiskFile>,
@@ -49,7 +50,8 @@ impl Window {
         Self { file, end, start: 0, bytes: Vec::new(), piece_bytes }
     }
 
-    /// `len` bytes at `position`, which lie before `end`.
+    /// Returns `len` bytes at `position`, and refills the buffer if necessary. The range must not extend beyond
+    /// `end`.
     fn bytes_at(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
         debug_assert!(position + len as u64 <= self.end, "the caller has checked the bounds");
         let held = position >= self.start && position + len as u64 <= self.start + self.bytes.len() as u64;
@@ -60,7 +62,7 @@ impl Window {
             self.start = position;
             let mut read = read_exact_at(&*self.file, &mut self.bytes, position);
             if read.is_err() && self.bytes.len() > len {
-                // What cannot be read may lie behind what is wanted.
+                // The unreadable bytes may be in the read-ahead, so retry with only the requested range.
                 self.bytes.truncate(len);
                 read = read_exact_at(&*self.file, &mut self.bytes, position);
             }
@@ -74,7 +76,8 @@ impl Window {
     }
 }
 
-/// The headers of the batches between two batch boundaries of a file. Damaged stretches that are known are left out.
+/// An iterator over the batch headers between two batch boundaries of a segment file. It skips known damaged
+/// ranges, and ends after the first error.
 #[derive(Debug)]
 pub struct Headers {
     window: Window,
@@ -82,17 +85,17 @@ pub struct Headers {
     holes: Vec<Hole>,
 }
 
-/// A batch that cannot be read.
+/// The error for a batch whose header cannot be read or parsed.
 #[derive(Debug)]
 pub struct Unreadable {
-    /// Where it is.
+    /// The position of the unreadable batch in its segment file.
     pub position: u64,
-    /// What the disk said, or what is wrong with the header.
+    /// The I/O error from the disk, or an `InvalidData` error that describes the malformed header.
     pub source: io::Error,
 }
 
 impl From<io::Error> for Unreadable {
-    /// Nothing of the file can be read.
+    /// Converts an error that affects the entire file, such as a failed open, and reports it at position 0.
     fn from(source: io::Error) -> Self {
         Self { position: 0, source }
     }
@@ -105,7 +108,7 @@ impl From<Unreadable> for io::Error {
 }
 
 impl Headers {
-    /// The batches from the boundary `from` up to `end`.
+    /// Creates an iterator over the headers from the batch boundary `from` up to the file position `end`.
     pub(super) fn new(file: &SegmentFile, from: u64, end: u64) -> io::Result<Self> {
         let holes = file.trust().holes();
         Ok(Self { window: Window::new(file, end, HEADERS_WINDOW_BYTES)?, position: from, holes })
@@ -144,20 +147,21 @@ fn invalid(error: HeaderError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// Why the bytes at a position are not the batch that belongs there.
+/// The reason why the bytes at a position of a segment file are not the expected batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The file ends inside the batch.
     Cut,
-    /// No batch header.
+    /// The bytes do not parse as a batch header.
     Header(HeaderError),
-    /// The CRC in the header is not that of the bytes.
+    /// The CRC in the header does not match the batch's bytes.
     Crc,
-    /// The batch is good but belongs elsewhere: its offset or epoch does not continue what is before it.
+    /// The batch is intact but misplaced: its offsets or leader epoch do not continue those of the preceding
+    /// batch.
     Discontinuous {
         /// The batch's base offset.
         base_offset: Offset,
-        /// The batch's epoch.
+        /// The batch's leader epoch.
         epoch: LeaderEpoch,
     },
 }
@@ -175,31 +179,33 @@ impl std::fmt::Display for Fault {
     }
 }
 
-/// What the next bytes turned out to be.
+/// The result of validating the next batch of a segment file.
 #[derive(Debug)]
 pub(super) enum Checked<'a> {
-    /// A good batch and its bytes.
+    /// A valid batch and its bytes.
     Batch(Located, &'a [u8]),
-    /// Something else.
+    /// The bytes at the scan position are not a valid batch.
     Bad(Fault),
-    /// The end of the file.
+    /// The scan has reached the end of its range.
     End,
 }
 
-/// The batches of a file that may hold anything: header, CRC and continuity are checked.
+/// Scans a segment file whose contents are untrusted, and validates each batch's header, CRC, and continuity of
+/// offsets and epochs.
 #[derive(Debug)]
 pub(super) struct Batches {
     window: Window,
-    /// Where the next batch is expected.
+    /// The file position at which the next batch must start.
     pub(super) position: u64,
-    /// The least offset it may have.
+    /// The lowest base offset that the next batch may have.
     pub(super) offset: Offset,
-    /// The least epoch it may have.
+    /// The lowest leader epoch that the next batch may have.
     pub(super) epoch: LeaderEpoch,
 }
 
 impl Batches {
-    /// The batches from the boundary `from` up to `end`, continuing a log at `offset` in `epoch`.
+    /// Creates a scanner from the batch boundary `from` up to `end`. The first batch must have a base offset of
+    /// at least `offset` and a leader epoch of at least `epoch`.
     pub(super) fn new(
         file: &SegmentFile,
         from: u64,
@@ -210,7 +216,8 @@ impl Batches {
         Ok(Self::with_pieces(file.handle()?, from, end, (offset, epoch), BATCHES_WINDOW_BYTES))
     }
 
-    /// As [`Batches::new`], for about so many bytes: no more is read at once.
+    /// Like [`BatchScanner::new`], but reads ahead only about `read_bytes` at a time, for a caller that needs a
+    /// short range.
     pub(super) fn with_pieces(
         file: Arc<dyn DiskFile>,
         from: u64,
@@ -222,7 +229,7 @@ impl Batches {
         Self { window: Window::of(file, end, piece_bytes), position: from, offset, epoch }
     }
 
-    /// Checks the next batch and steps over it if it is good.
+    /// Validates the next batch, and advances past it if it is valid.
     pub(super) fn next(&mut self) -> io::Result<Checked<'_>> {
         let position = self.position;
         let left = self.window.end.saturating_sub(position);
@@ -259,23 +266,24 @@ impl Batches {
 }
 
 impl Batches {
-    /// Goes on behind a damaged stretch.
+    /// Moves the scanner to `position`, to resume after a damaged range.
     pub(super) fn skip_to(&mut self, position: u64) {
         self.position = position;
     }
 
-    /// Undoes the step over the batch just returned; `offset` was expected there.
+    /// Rewinds the scanner to the start of `batch`, which it has just returned, and restores `offset` as the
+    /// expected offset.
     pub(super) fn step_back(&mut self, batch: &Located, offset: Offset) {
         self.position = batch.position;
         self.offset = offset;
     }
 }
 
-/// How far behind a bad batch a good one is looked for.
+/// The maximum distance after a damaged batch within which the search for an intact batch continues.
 const CONTINUATION_BYTES_MAX: u64 = 64 << 20;
 
-/// A good batch at or behind `from` that can only have been appended after a bad one at `offset`.
-/// Lengths cannot be trusted here, so every position is tried.
+/// Searches from the file position `from` for the first intact batch that can only have been appended after the
+/// damaged batch at `offset`. Length fields cannot be trusted here, so the search tries every byte position.
 pub(super) fn continuation(
     file: &SegmentFile,
     from: u64,

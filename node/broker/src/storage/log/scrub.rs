@@ -1,6 +1,7 @@
-//! Reading finished segments again, to find damage before somebody needs the records.
+//! Rereads sealed segments to find damage before a client needs the records.
 //!
-//! The log hands out one segment at a time, which is read without its lock.
+//! The log returns one `SegmentScrub` at a time, and the scrubber reads that segment without holding the log's
+//! lock.
 
 use super::Log;
 use super::error::LogError;
@@ -11,7 +12,7 @@ use crate::storage::disk::{Disk, OpenMode, passing};
 use highwater_core::ids::Offset;
 use std::sync::Arc;
 
-/// A finished segment that is read again.
+/// The progress of verifying one sealed segment by rereading it from disk.
 #[derive(Debug)]
 pub(crate) struct Scrub {
     disk: Arc<dyn Disk>,
@@ -19,14 +20,15 @@ pub(crate) struct Scrub {
     spans: Option<SavedSpans>,
     base: Offset,
     size: u64,
-    /// Read so far.
+    /// The file position up to which the segment has been read.
     at: u64,
-    /// Where the next segment begins.
+    /// The base offset of the next segment.
     next: Offset,
 }
 
 impl Log {
-    /// The first finished segment that begins at `from` or behind it.
+    /// Starts a scrub of the first sealed segment whose base offset is at least `from`. Returns `None` if there
+    /// is no such segment.
     pub(crate) fn scrub(&self, from: Offset) -> Option<Scrub> {
         let (_, finished) = self.segments.split_last()?;
         let segment = finished.iter().find(|segment| segment.base >= from)?;
@@ -43,20 +45,21 @@ impl Log {
 }
 
 impl Scrub {
-    /// Where the next segment begins.
+    /// Returns the base offset of the next segment, at which scrubbing continues.
     pub(crate) const fn next(&self) -> Offset {
         self.next
     }
 
-    /// Whether all is read.
+    /// Whether the scrub of this segment has ended, at the segment's end or after an error.
     pub(crate) const fn is_done(&self) -> bool {
         self.at >= self.size
     }
 
-    /// Reads about so many bytes more. How many it were.
+    /// Reads and verifies about `bytes_max` more bytes of the segment. Returns the number of bytes verified.
     ///
     /// # Errors
-    /// As [`ReadPlan::check`](super::ReadPlan::check). The rest of the segment is left for the next pass.
+    /// The same as [`ReadPlan::check`](super::ReadPlan::check). The rest of the segment is then skipped until
+    /// the next pass.
     pub(crate) fn step(&mut self, bytes_max: u64) -> Result<u64, LogError> {
         let wanted = self.at..self.size.min(self.at + bytes_max.max(1));
         let check = Check {
@@ -69,7 +72,7 @@ impl Scrub {
         let path = self.file.path();
         let before = self.at;
         self.at = self.size;
-        // A descriptor of its own: how this one reads is no matter of the others.
+        // Open a separate file descriptor, so that the scrub's way of reading does not affect other readers.
         let handle = self.disk.open(&path, OpenMode::Read);
         let handle = handle.map_err(|error| LogError::unreadable(&path, 0, self.base, error))?;
         let (good, found) = check.run_on(&self.file, passing(handle));

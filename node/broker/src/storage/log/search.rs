@@ -1,4 +1,5 @@
-//! Finds a batch without its log: whoever may have to wait for a disk does so after giving back the lock around the log.
+//! Finds a batch by offset in two steps, so that no disk read happens under the log's lock: `Log::search`
+//! prepares the search under the lock, and `BatchSearch::run` reads the segment after the lock is released.
 
 use super::Log;
 use super::file::SegmentFile;
@@ -9,32 +10,36 @@ use highwater_core::ids::Offset;
 use std::io;
 use std::sync::Arc;
 
-/// A look for the first batch whose last offset is not below some offset.
+/// A prepared search for the first batch whose last offset is at least a given offset.
 #[derive(Debug)]
 pub struct BatchSearch {
     offset: Offset,
     state: State,
 }
 
+/// The location of the batch that a `BatchSearch` looks for, as far as the log can tell without reading from
+/// disk.
 #[derive(Debug)]
 enum State {
-    /// One of the newest batches.
+    /// The batch is one of the most recent batches, whose headers the log caches in memory.
     Found(BatchHeader),
-    /// It is in this segment, or it is the first behind it.
+    /// The batch is in this segment, or is the first batch after the segment.
     Segment { file: Arc<SegmentFile>, size: u64, place: Place, next: Offset },
 }
 
-/// What a search comes to.
+/// The result of a `BatchSearch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Searched {
-    /// The batch.
+    /// The header of the matching batch.
     Found(BatchHeader),
-    /// Compaction has left none there: search on from here.
+    /// Compaction has removed all matching batches from the segment. The caller must search again from this
+    /// offset.
     Behind(Offset),
 }
 
 impl Log {
-    /// Begins to look for the batch that holds `offset`, or the first one behind it. Reads nothing. `None` where the log ends.
+    /// Prepares a search for the batch that contains `offset`, or else the first batch after it. Does no I/O.
+    /// Returns `None` if `offset` is at or beyond the log end.
     pub fn search(&self, offset: Offset) -> Option<BatchSearch> {
         if offset >= self.end() {
             return None;
@@ -58,10 +63,10 @@ impl Log {
 }
 
 impl BatchSearch {
-    /// Looks. May take as long as a disk takes.
+    /// Runs the search. May block on disk reads, so the caller should not hold the log's lock.
     ///
     /// # Errors
-    /// The segment cannot be read, perhaps because it was deleted meanwhile.
+    /// Fails if the segment cannot be read, for example because it was deleted in the meantime.
     pub fn run(self) -> io::Result<Searched> {
         let (file, size, place, next) = match self.state {
             State::Found(header) => return Ok(Searched::Found(header)),

@@ -1,4 +1,4 @@
-//! One segment: a file of batches, its index, and what is known about both without reading them.
+//! A log segment: a file of record batches, its index, and the metadata that the log caches about both.
 
 use super::append::NewBatch;
 use super::blocks::Blocks;
@@ -14,24 +14,25 @@ use highwater_core::time::Timestamp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Extension of a file of batches.
+/// The file extension of a segment's record batches.
 pub(super) const LOG_EXTENSION: &str = "log";
 /// Extension of a segment's index.
 pub(super) const INDEX_EXTENSION: &str = "index";
 
 /// Extension of a segment's index of aborted transactions.
 pub(super) const ABORTED_EXTENSION: &str = "txnindex";
-/// What files of a cleaning that has not been decided end with.
+/// The file extension of compaction output that has not been committed yet.
 pub(super) const CLEANED_EXTENSION: &str = "cleaned";
-/// Extension of a cleaned file that is to replace the segments in its name's range.
+/// The file extension of a compacted file that will replace the segments in the offset range that its name
+/// states.
 const SWAP_EXTENSION: &str = "swap";
 
-/// `00000000000000000042.log` and the like.
+/// Returns a segment file name in Kafka's format, such as `00000000000000000042.log`.
 pub(super) fn file_name(base: Offset, extension: &str) -> String {
     format!("{:020}.{extension}", base.0)
 }
 
-/// The base offset in a file name with this extension.
+/// Parses the base offset from a segment file name. Returns `None` if the name has another format or extension.
 pub(super) fn parse_file_name(name: &str, extension: &str) -> Option<Offset> {
     let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
     if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
@@ -40,55 +41,57 @@ pub(super) fn parse_file_name(name: &str, extension: &str) -> Option<Offset> {
     digits.parse().ok().map(Offset)
 }
 
-/// The name of a cleaned file that replaces the segments from `base` to `end`.
+/// Returns the name of the swap file, the compaction output that replaces the segments from `base` to `end`.
 pub(super) fn swap_name(base: Offset, end: Offset) -> String {
     format!("{:020}-{:020}.{SWAP_EXTENSION}", base.0, end.0)
 }
 
-/// The range in the name of a cleaned file.
+/// Parses the base and end offsets from the name of a compaction swap file.
 pub(super) fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
     let (base, end) = name.strip_suffix(SWAP_EXTENSION)?.strip_suffix('.')?.split_once('-')?;
     Some((Offset(base.parse().ok()?), Offset(end.parse().ok()?)))
 }
 
-/// What a node's logs share.
+/// The disk and I/O resources that all logs of a node share.
 #[derive(Clone, Debug)]
 pub struct LogContext {
     pub disk: Arc<dyn Disk>,
-    /// The bound on open segment files.
+    /// The cache of open segment files, which limits their number.
     pub files: Arc<OpenFiles>,
-    /// What has the device write early.
+    /// Starts the writeback of appended bytes to the device ahead of the next sync.
     pub writeback: Arc<Writeback>,
 }
 
 impl LogContext {
-    /// For logs on `disk`, of whose files at most about `open_files_max` are open.
+    /// Creates a context for logs on `disk` that keeps at most about `open_files_max` files open.
     pub fn new(disk: Arc<dyn Disk>, open_files_max: usize) -> Self {
         Self { files: OpenFiles::new(open_files_max), writeback: Writeback::new(disk.clone()), disk }
     }
 
-    /// The same for work on another view of the disk.
+    /// Returns a copy of this context that does its I/O through `disk`, another handle to the same disk.
     #[must_use]
     pub fn on(&self, disk: Arc<dyn Disk>) -> Self {
         Self { disk, ..self.clone() }
     }
 }
 
-/// A segment's figures, for retention and reports.
+/// Statistics of one segment, for retention and reporting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentStats {
-    /// The offset in the file's name.
+    /// The segment's base offset, which is also its file name.
     pub base: Offset,
-    /// The offset behind the last one.
+    /// The offset after the segment's last offset.
     pub end: Offset,
-    /// The bytes of batches.
+    /// The total size of the segment's batches, in bytes.
     pub bytes: u64,
-    /// The largest timestamp of its batches, or when it was made if none has one.
+    /// The largest timestamp of the segment's batches, or the segment's creation time if no batch has a
+    /// timestamp.
     pub max_timestamp: Timestamp,
-    /// Whether batches are still appended to it.
+    /// Whether this is the active segment, to which the log appends.
     pub is_active: bool,
 }
 
+/// One segment of a log: its file of batches, its index and its offset range.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) base: Offset,
@@ -99,12 +102,12 @@ pub(super) struct Segment {
     pub(super) created: Timestamp,
     /// The timestamp of the first batch, from which `segment.ms` counts.
     pub(super) first_timestamp: Option<Timestamp>,
-    /// What its file of aborted transactions is known to hold.
+    /// The known contents of the segment's aborted transaction index file.
     pub(super) aborted: Option<AbortedFile>,
     blocks: Blocks,
 }
 
-/// What a segment holds before a batch.
+/// How full a segment is just before a batch is appended. Decides whether that batch needs a new segment.
 #[derive(Clone, Copy)]
 struct Ahead {
     size: u64,
@@ -113,7 +116,7 @@ struct Ahead {
 }
 
 impl Segment {
-    /// Makes the files of a new segment.
+    /// Creates the files of a new, empty segment.
     pub(super) fn create(
         context: &LogContext,
         dir: &Path,
@@ -156,10 +159,10 @@ impl Segment {
         }
     }
 
-    /// Whether the next batch of this size belongs into another segment (Kafka's `LogSegment.shouldRoll`).
+    /// Whether the log must roll a new segment before it appends this batch (Kafka's `LogSegment.shouldRoll`).
     pub(super) fn should_roll(&self, header: &BatchHeader, config: &LogConfig, now: Timestamp) -> bool {
         if self.size == 0 {
-            // Only the offsets can make an empty segment unfit.
+            // An empty segment rolls only if the relative offset would overflow.
             return header.last_offset().0 - self.base.0 > i64::from(i32::MAX);
         }
         let ahead =
@@ -180,7 +183,8 @@ impl Segment {
             || header.last_offset().0 - self.base.0 > i64::from(i32::MAX)
     }
 
-    /// How many of these batches can be appended without a roll. The first one always can.
+    /// Returns how many of `batches` can be appended without rolling a new segment. The first batch always
+    /// counts.
     pub(super) fn fitting(&self, batches: &[NewBatch<'_>], config: &LogConfig, now: Timestamp) -> usize {
         let first_timestamp = self.first_timestamp.or(Some(batches[0].header.max_timestamp));
         let mut ahead = Ahead { size: self.size, entries: self.index.len(), first_timestamp };
@@ -189,13 +193,15 @@ impl Segment {
                 return index;
             }
             ahead.size += batch.header.size_bytes() as u64;
-            // At most. If it is too many, the next write asks `should_roll`, which knows.
+            // An upper bound on the index entries. If it is too high, the next write calls `should_roll`, which
+            // has the exact count.
             ahead.entries += 1;
         }
         batches.len()
     }
 
-    /// Writes batches behind the last one, in one call.
+    /// Appends `batches` to the segment file in one write. Returns the operation's id if the write completes
+    /// asynchronously.
     pub(super) fn append(
         &mut self,
         batches: &[NewBatch<'_>],
@@ -234,14 +240,16 @@ impl Segment {
         Ok(pending)
     }
 
-    /// The last append has failed after all: the segment ends where it began.
+    /// Undoes the last append after its write has failed: the segment ends at `position` and the offset `end`
+    /// again.
     pub(super) fn withdraw(&mut self, position: u64, end: Offset) {
         self.index.truncate(position);
         self.size = position;
         self.end = end;
     }
 
-    /// Ends the segment: no batch follows, its index is complete and blocks beyond its end are given back.
+    /// Seals the segment at the offset `end`: completes its index and releases its preallocated blocks. No
+    /// further batch is appended.
     pub(super) fn seal(&mut self, end: Offset) -> Result<(), LogError> {
         self.end = end;
         self.index.seal(self.size, end);
@@ -249,7 +257,7 @@ impl Segment {
         self.give_back_blocks()
     }
 
-    /// Gives back what is reserved beyond the segment's end.
+    /// Releases the disk blocks that are preallocated beyond the segment's end.
     pub(super) fn give_back_blocks(&mut self) -> Result<(), LogError> {
         if !self.blocks.are_reserved() {
             return Ok(());
@@ -258,22 +266,22 @@ impl Segment {
         given.map_err(|e| LogError::io("cut", &self.file.path())(e))
     }
 
-    /// Gives back what was reserved only because the log was busy.
+    /// Handles a pause in appends: releases the blocks that were preallocated only because the log was busy.
     pub(super) fn note_quiet(&mut self, config: &LogConfig) -> Result<(), LogError> {
         self.blocks.note_quiet(self.size);
         let is_asked_for = config.preallocate_bytes > 0 || config.spare_bytes > 0;
         if is_asked_for { Ok(()) } else { self.give_back_blocks() }
     }
 
-    /// The headers from the batch boundary `from` to the segment's end.
+    /// Returns an iterator over the batch headers from the batch boundary `from` to the segment's end.
     pub(super) fn headers(&self, from: u64) -> Result<Headers, LogError> {
         Headers::new(&self.file, from, self.size).map_err(|e| self.read_error(e))
     }
 
-    /// The first batch whose last offset is not below `offset`.
+    /// Finds the segment's first batch whose last offset is at least `offset`.
     pub(super) fn locate(&self, offset: Offset) -> Result<Option<Located>, LogError> {
         let (from, check) = self.index.span_of_offset(offset);
-        // Of a span that is damaged in part the rest cannot be held against what the index says of all of it.
+        // The index's check covers a span as a unit, so it cannot verify the rest of a partly damaged span.
         let is_whole = |check: &SpanCheck| {
             let mut holes = self.file.trust().holes().into_iter();
             !holes.any(|hole| hole.from < check.until() && hole.to > check.from())
@@ -281,7 +289,7 @@ impl Segment {
         let check = check.filter(is_whole);
         let is_wanted = |batch: &Located| batch.header.last_offset() >= offset;
         let Some(mut check) = check else { return self.find(from, is_wanted) };
-        // The span's other headers are in the piece that is read anyway.
+        // Verify the span, because its other headers are in the read-ahead buffer anyway.
         let mut found = None;
         for batch in self.headers(from)? {
             let batch = batch.map_err(|e| self.read_error(e))?;
@@ -296,7 +304,7 @@ impl Segment {
             check.add(&batch.header);
             found = found.or_else(|| is_wanted(&batch).then_some(batch));
             if found.is_some() && !check.covers(batch.end()) {
-                // A large batch is a span by itself: the header behind it is far away and not needed.
+                // A large batch forms a span of its own. The next header is far away and not needed.
                 break;
             }
         }
@@ -304,7 +312,8 @@ impl Segment {
         Ok(found)
     }
 
-    /// Refuses batches that are not those that were appended here: a write that was meant for another place.
+    /// Returns a corruption error if the batches of an index span differ from those that were appended there,
+    /// as after a misdirected write.
     pub(super) fn check_span(&self, check: &SpanCheck, offset: Offset) -> Result<(), LogError> {
         if check.holds() {
             return Ok(());
@@ -327,7 +336,7 @@ impl Segment {
         Ok(None)
     }
 
-    /// One batch's bytes, checked.
+    /// Verifies one batch, unless this process has done so already, and returns its bytes.
     pub(super) fn read_batch(&self, batch: &Located) -> Result<Vec<u8>, LogError> {
         self.file.check(&(batch.position..batch.end()))?;
         let mut bytes = vec![0; batch.header.size_bytes()];
@@ -335,10 +344,10 @@ impl Segment {
         Ok(bytes)
     }
 
-    /// Cuts the segment at a batch boundary, after which it ends at `end`. Answers where its last batch ends, which
-    /// in a compacted log may be earlier.
+    /// Truncates the segment at the batch boundary `position`, and sets its end offset to `end`. Returns the
+    /// offset after the last remaining batch, which can be below `end` in a compacted log.
     pub(super) fn truncate(&mut self, position: u64, end: Offset) -> Result<Offset, LogError> {
-        assert!(position <= self.size, "a cut lies within the segment");
+        assert!(position <= self.size, "the truncation point must be within the segment");
         let path = self.file.path();
         self.file.cut_begins();
         self.file.trust().cut(position);
@@ -355,7 +364,8 @@ impl Segment {
         self.reindex()
     }
 
-    /// Shows the index the batches from where it stands to the segment's end; answers where the last one ends.
+    /// Indexes the batches from the index's resume position to the segment's end. Returns the offset after the
+    /// last batch.
     fn reindex(&mut self) -> Result<Offset, LogError> {
         let mut end = self.base;
         for batch in self.headers(self.index.resume_position())? {
@@ -366,7 +376,7 @@ impl Segment {
         Ok(end)
     }
 
-    /// Reads the timestamp that `segment.ms` counts from.
+    /// Reads the first batch's timestamp, from which `segment.ms` counts.
     pub(super) fn load_first_timestamp(&mut self) -> Result<(), LogError> {
         let first = self.headers(0)?.next().transpose().map_err(|e| self.read_error(e))?;
         self.first_timestamp = first.map(|batch| batch.header.max_timestamp);
@@ -384,13 +394,14 @@ impl Segment {
         }
     }
 
-    /// What it means that something of the segment cannot be read.
+    /// Converts a failed read of this segment into a `LogError` with the file's path and the position.
     pub(super) fn read_error(&self, error: impl Into<Unreadable>) -> LogError {
         let Unreadable { position, source } = error.into();
         LogError::unreadable(&self.file.path(), position, self.base, source)
     }
 
-    /// What is to be removed, now, in this order: an index must not outlive its segment.
+    /// Marks the segment's files as being removed, and returns their paths. The caller must remove them
+    /// immediately and in this order, because an index must not outlive its segment.
     pub(super) fn removal(&self, dir: &Path) -> [PathBuf; 3] {
         self.file.remove_begins();
         self.index.file().into_iter().for_each(|file| file.remove_begins());
@@ -398,7 +409,7 @@ impl Segment {
             .map(|extension| dir.join(file_name(self.base, extension)))
     }
 
-    /// The identity of the index of a segment at `base`.
+    /// Returns the identity of the index of the segment that starts at `base`.
     pub(super) const fn identity(partition: TopicPartition, base: Offset, generation: u64) -> IndexIdentity {
         IndexIdentity { partition, base, generation }
     }

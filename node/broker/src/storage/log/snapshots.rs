@@ -1,18 +1,19 @@
-//! The two files in a log's directory that hold snapshots of its producers.
+//! The two files in a log's directory that store snapshots of the producer state.
 //!
-//! They only spare a cut the reading of the whole log, so they are never synced: one that is lost or damaged counts as missing.
-//! What is in them, and whether it fits the log, is for the partition to know.
+//! The snapshots only save a truncation from reading the entire log, so they are never synced: a lost or
+//! damaged file counts as missing. The partition defines their content, and decides whether a snapshot matches
+//! the log.
 
 use super::{Log, LogError};
 use crate::storage::disk::{OpenMode, read_all};
 use highwater_core::batch::crc32c;
 
 const FILE_NAMES: [&str; 2] = ["producers-a.snapshot", "producers-b.snapshot"];
-/// Millions of producers.
+/// The size limit for reading a producer snapshot file, enough for millions of producers.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 impl Log {
-    /// Replaces the content of file 0 or 1.
+    /// Overwrites the producer snapshot file in `slot` (0 or 1) with `content` and its checksum.
     pub(crate) fn write_snapshot(&self, slot: usize, content: &[u8]) -> Result<(), LogError> {
         self.check_writable()?;
         let path = self.dir.join(FILE_NAMES[slot]);
@@ -22,7 +23,8 @@ impl Log {
         written.map_err(LogError::io("write", &path))
     }
 
-    /// What [`Log::write_snapshot`] wrote, if it is whole.
+    /// Returns the content that [`Log::write_snapshot`] wrote to `slot`, or `None` if the file is missing or
+    /// damaged.
     pub(crate) fn read_snapshot(&self, slot: usize) -> Option<Vec<u8>> {
         let bytes = read_all(&*self.context.disk, &self.dir.join(FILE_NAMES[slot]), FILE_BYTES_MAX).ok()?;
         let (crc, content) = bytes.split_first_chunk()?;

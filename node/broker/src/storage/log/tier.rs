@@ -1,4 +1,5 @@
-//! What tiering needs of a log: its figures for the uploader, the border file, and the removal of uploaded segments.
+//! The log's support for tiered storage: segment statistics for the uploader, the producer snapshot file, and
+//! the removal of uploaded segments.
 
 use super::segment::Segment;
 use super::{Log, LogError};
@@ -12,12 +13,13 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The epochs and producers of the records that have left the disk. Only the object store could rebuild it, so it is not in sled.
+/// The name of the file that stores the leader epochs and producer state of the records that were deleted from
+/// the local disk. Only the object store could rebuild this state, so it is not stored in sled.
 const BORDER_FILE: &str = "tiering.border";
 const BORDER_TAG: Tag = *b"HWbd";
 const BORDER_BYTES_MAX: u64 = 1 << 30;
 
-/// The border file of one log, to be used without the cell's lock.
+/// A handle to a log's tiering producer snapshot file, which can be used without the cell's lock.
 #[derive(Debug)]
 pub(crate) struct BorderFile {
     disk: Arc<dyn Disk>,
@@ -25,13 +27,14 @@ pub(crate) struct BorderFile {
 }
 
 impl BorderFile {
-    /// Replaces the file durably.
+    /// Durably replaces the file's content with `snapshot`.
     pub(crate) fn write(&self, border: &Border) -> Result<(), LogError> {
         let bytes = sealed::seal(BORDER_TAG, border);
         replace_file(&*self.disk, &self.path, &bytes).map_err(LogError::io("write", &self.path))
     }
 
-    /// The border, if the file has one. Without it the replica asks the store.
+    /// Reads the producer snapshot. Returns `None` if the file is missing or unreadable; the replica then
+    /// fetches the snapshot from the object store.
     pub(crate) fn read(&self) -> Option<Border> {
         let why = match read_all(&*self.disk, &self.path, BORDER_BYTES_MAX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
@@ -41,12 +44,13 @@ impl BorderFile {
                 Err(error) => error.to_string(),
             },
         };
-        tracing::warn!(file = %self.path.display(), "{why}; the file is fetched anew from the object store");
+        tracing::warn!(file = %self.path.display(), "{why}; the file will be fetched again from the object store");
         None
     }
 }
 
-/// Segments whose names are gone. Dropping them frees their blocks, which takes long enough to be done without the lock.
+/// Segments whose files are unlinked but still open. Dropping them frees their blocks, which is slow, so the
+/// caller drops them after it releases the log's lock.
 #[derive(Debug)]
 pub(crate) struct Unlinked {
     _segments: Vec<Segment>,
@@ -57,8 +61,9 @@ impl Log {
         BorderFile { disk: self.context.disk.clone(), path: self.dir.join(BORDER_FILE) }
     }
 
-    /// Removes the files of segments that have left the log and end at or before `before`, without `file.delete.delay.ms`: at the
-    /// speed of a producer, a minute of them would fill a small disk. Readers keep the files open.
+    /// Unlinks the files of the segments that were removed from the log and end at or before `before`. Ignores
+    /// `file.delete.delay.ms`, because at a producer's speed one minute of segments would fill a small disk.
+    /// Current readers keep the files open.
     ///
     /// The recovery points must have been written since the log start passed `before`.
     pub(crate) fn remove_uploaded(&mut self, before: Offset) -> Result<Unlinked, LogError> {
@@ -66,7 +71,7 @@ impl Log {
         while !self.is_deleted
             && let Some(doomed) = self.doomed.pop_front_if(|doomed| doomed.segment.end <= before)
         {
-            // If it cannot be opened now, no reader could open it either.
+            // Ignore a failure: if the file cannot be opened now, no reader could open it either.
             let _ = doomed.segment.file.pin();
             self.remove_files(&doomed.segment)?;
             segments.push(doomed.segment);
@@ -85,7 +90,7 @@ impl LocalLog for Log {
         let Some(segment) = self.segments.get(first) else { return 0 };
         let skipped = match self.place(segment, first, offset.max(segment.base)) {
             Ok(batch) => batch.map_or(segment.size, |batch| batch.position),
-            // Whoever reads there reports the damage.
+            // The next reader of this range reports the damage.
             Err(_) => 0,
         };
         self.segments[first..].iter().map(|segment| segment.size).sum::<u64>() - skipped

@@ -1,5 +1,5 @@
-//! Finds a record by its timestamp. The log only says which segment to look at: the index, the headers and the records are read
-//! after the lock around the log is given back.
+//! Finds a record by its timestamp. Only the choice of the segment happens under the log's lock: the index,
+//! headers and records are read after the lock is released.
 
 use super::Log;
 use super::error::LogError;
@@ -14,12 +14,14 @@ use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// The way to a log, perhaps through a lock.
+/// Access to a log, either directly or through a lock. The provided searches hold the lock only to choose a
+/// segment.
 pub(crate) trait LogAccess {
-    /// Looks at the log for a moment; `None` if it is gone.
+    /// Runs a short closure on the log. Returns `None` if the log is no longer available.
     fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R>;
 
-    /// The first record at or above the log start whose timestamp is at least `target`. Looks into batches, compressed ones too.
+    /// Finds the first record at or above the log start whose timestamp is at least `target`. Decodes the
+    /// records of batches, including compressed ones.
     fn find_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
         let mut from = Offset::ZERO;
         while let Some(stretch) = self.look(|log| log.stretch_reaching(target, from)).flatten() {
@@ -31,7 +33,7 @@ pub(crate) trait LogAccess {
         Ok(None)
     }
 
-    /// The first record with the largest timestamp at or above the log start (KIP-734).
+    /// Finds the first record with the largest timestamp at or above the log start (KIP-734).
     fn find_max_timestamp(&self) -> Result<Option<TimestampOffset>, LogError> {
         let Some((mut largest, first)) = self.look(Log::largest_indexed) else { return Ok(None) };
         if let Some(first) = first {
@@ -50,25 +52,28 @@ impl LogAccess for Log {
 }
 
 impl Log {
-    /// The first record at or above the log start whose timestamp is at least `target` (`ListOffsets` by timestamp).
+    /// Finds the first record at or above the log start whose timestamp is at least `target` (`ListOffsets` by
+    /// timestamp).
     pub fn offset_for_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
         self.find_timestamp(target)
     }
 
-    /// The first record with the largest timestamp at or above the log start (KIP-734).
+    /// Finds the first record with the largest timestamp at or above the log start (KIP-734).
     pub fn max_timestamp_offset(&self) -> Result<Option<TimestampOffset>, LogError> {
         self.find_max_timestamp()
     }
 
-    /// The first segment from an offset on that has a timestamp of at least `target`. Reads nothing.
+    /// Returns the first segment that ends after `from` and contains a timestamp of at least `target`. Does no
+    /// I/O.
     fn stretch_reaching(&self, target: Timestamp, from: Offset) -> Option<Stretch> {
         let from = from.max(self.log_start);
         let reaches = |segment: &&Segment| segment.end > from && segment.index.max_timestamp() >= target;
         self.segments.iter().find(reaches).map(|segment| Stretch::of(segment, from))
     }
 
-    /// The largest timestamp of the segments above the log start, and the segment in which the log start lies. The index of that one
-    /// counts deleted records, too. Reads nothing.
+    /// Returns the largest timestamp of the segments that start at or above the log start, and the segment that
+    /// straddles the log start, if any. The caller must scan that segment, because its index also covers
+    /// deleted records. Does no I/O.
     fn largest_indexed(&self) -> (Timestamp, Option<Stretch>) {
         let whole = self.segments.iter().filter(|segment| segment.base >= self.log_start);
         let largest = whole.map(|segment| segment.index.max_timestamp()).max().unwrap_or(Timestamp::NONE);
@@ -77,7 +82,8 @@ impl Log {
     }
 }
 
-/// A segment from some offset on, as it was when the log was looked at.
+/// A snapshot of the part of a segment that starts at the offset `from`, which can be searched without the
+/// log's lock.
 struct Stretch {
     file: Arc<SegmentFile>,
     size: u64,
@@ -93,7 +99,7 @@ impl Stretch {
         Self { file: segment.file.clone(), size, base, from, end, place: segment.index.place_of_offset(from) }
     }
 
-    /// Its batches, without those of which the index knows that they lie before `target`.
+    /// Iterates over the batches of this range, skipping those that the index shows to be older than `target`.
     fn batches(
         &self,
         target: Option<Timestamp>,

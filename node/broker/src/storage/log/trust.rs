@@ -1,9 +1,9 @@
-//! What this process knows of the bytes in a segment file: which it has still to check, and which are damaged.
+//! Tracks which bytes of a segment file this process has yet to verify, and which are damaged.
 //!
-//! A batch is checked once in a process's life, before anybody is given it: its checksum, and with the index also its
-//! offset, epoch and partition, which the checksum does not cover. What this process has written needs no check. So a
-//! segment that was made by this process costs its readers one look at a flag, and one that was found at the start costs
-//! the first reader one more pass over the bytes.
+//! A process verifies each batch once, before it first serves the batch. It verifies the checksum and, with the
+//! help of the index, the offset, epoch and partition, which the checksum does not cover. Bytes that this
+//! process wrote need no verification. So a segment that this process created costs its readers one load of a
+//! flag, and a segment that existed at startup costs its first reader one extra pass over the bytes.
 //!
 //! ```text
 //!  found at the start          walked by recovery, and appended since
@@ -11,8 +11,9 @@
 //!  0           checked         until
 //! ```
 //!
-//! Checks run without the log's lock: the file may be cut and grow again meanwhile. So whoever finds damage has the log
-//! look once more under its lock ([`Log::examine`](super::Log::examine)).
+//! Verification runs without the log's lock, so the file may be truncated and grow again in the meantime. A
+//! reader that finds damage therefore has the log confirm it under the lock
+//! ([`Log::examine`](super::Log::examine)).
 
 use super::error::LogError;
 use super::file::SegmentFile;
@@ -25,49 +26,52 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// How many checked stretches are remembered. Readers that jump about have some of them checked again.
+/// The maximum number of verified ranges that are tracked per file. Beyond it the smallest range is forgotten,
+/// so random reads may verify some bytes twice.
 const CHECKED_MAX: usize = 64;
 
-/// A stretch of a segment file whose batches are damaged.
+/// A byte range of a segment file that contains damaged batches, and that readers skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hole {
     /// The position of the first damaged byte.
     pub(super) from: u64,
-    /// The position of the next good batch, or the segment's end.
+    /// The position of the next intact batch, or the segment's end.
     pub(super) to: u64,
 }
 
-/// The damaged stretch in which a position lies.
+/// Returns the damaged range that contains `position`, if any.
 pub(super) fn hole_at(holes: &[Hole], position: u64) -> Option<&Hole> {
     holes.iter().find(|hole| (hole.from..hole.to).contains(&position))
 }
 
-/// What is known of a file's bytes. By default all are good.
+/// Tracks the unverified and the damaged byte ranges of one segment file. By default all bytes count as
+/// verified.
 #[derive(Debug, Default)]
 pub(super) struct Trust {
-    /// Something is to be checked, or damaged.
+    /// Whether the file has unverified or damaged bytes. If `false`, readers need not take the lock.
     has_doubts: AtomicBool,
     doubts: Mutex<Doubts>,
 }
 
+/// The verified, unverified and damaged ranges of a segment file.
 #[derive(Debug, Default)]
 struct Doubts {
-    /// Behind it all is good.
+    /// The file position from which all bytes are trusted without verification.
     until: u64,
-    /// What of the bytes before that was checked; in order, and none touches another.
+    /// The ranges before `trusted_from` that have been verified, sorted, and neither overlapping nor adjacent.
     checked: Vec<Range<u64>>,
-    /// What the index says of them.
+    /// The saved index spans against which the unverified batches are checked.
     spans: Option<SavedSpans>,
     base: Offset,
-    /// In order.
+    /// The known damaged ranges, sorted by position.
     holes: Vec<Hole>,
 }
 
-/// Something to check.
+/// A self-contained task that verifies one byte range of a segment file without holding any lock.
 #[derive(Debug)]
 pub(super) struct Check {
     pub(super) wanted: Range<u64>,
-    /// Batches may reach so far.
+    /// The file position that no batch may extend beyond. The last batch may end after `range`.
     pub(super) limit: u64,
     pub(super) spans: Option<SavedSpans>,
     pub(super) base: Offset,
@@ -75,12 +79,13 @@ pub(super) struct Check {
 }
 
 impl Trust {
-    /// Whether there is nothing to check and no damage.
+    /// Whether the file has neither unverified nor damaged bytes.
     fn is_given(&self) -> bool {
         !self.has_doubts.load(Ordering::Acquire)
     }
 
-    /// What lies before `until` was found by this process and not read yet.
+    /// Marks the bytes before `until` as unverified, because this process found them on disk and has not read
+    /// them yet. Keeps the known holes.
     pub(super) fn begin_doubts(&self, until: u64, base: Offset, spans: Option<SavedSpans>) {
         let mut doubts = self.doubts.lock();
         *doubts =
@@ -88,7 +93,7 @@ impl Trust {
         self.has_doubts.store(doubts.are_left(), Ordering::Release);
     }
 
-    /// The device has refused to read what was good: it is to be checked again.
+    /// Marks a previously verified range as unverified, after the device has failed to read it.
     pub(super) fn doubt(&self, range: Range<u64>) {
         let mut doubts = self.doubts.lock();
         if doubts.until < range.end {
@@ -104,7 +109,8 @@ impl Trust {
         self.has_doubts.store(true, Ordering::Release);
     }
 
-    /// The file ends at `position` now; what comes behind it is written by this process.
+    /// Records that the file was truncated to `position`. This process writes all later bytes, so they need no
+    /// verification.
     pub(super) fn cut(&self, position: u64) {
         if self.is_given() {
             return;
@@ -123,7 +129,7 @@ impl Trust {
         self.has_doubts.store(doubts.are_left(), Ordering::Release);
     }
 
-    /// The first stretch of `range` that is to be checked.
+    /// Returns a check for the first unverified part of `range`, or `None` if all of it is verified.
     fn next_check(&self, range: &Range<u64>) -> Option<Check> {
         let doubts = self.doubts.lock();
         let end = range.end.min(doubts.until);
@@ -146,7 +152,7 @@ impl Trust {
         })
     }
 
-    /// These bytes are good.
+    /// Records that the bytes in `range` have passed verification.
     pub(super) fn checked(&self, range: Range<u64>) {
         let mut doubts = self.doubts.lock();
         doubts.remember(range);
@@ -161,7 +167,7 @@ impl Trust {
         self.has_doubts.store(true, Ordering::Release);
     }
 
-    /// The damaged stretches.
+    /// Returns the file's known damaged ranges.
     pub(super) fn holes(&self) -> Vec<Hole> {
         if self.is_given() { Vec::new() } else { self.doubts.lock().holes.clone() }
     }
@@ -173,7 +179,7 @@ impl Doubts {
         !self.holes.is_empty() || !(self.until == 0 || is_checked)
     }
 
-    /// Notes what was checked. What it touches becomes one with it.
+    /// Adds a verified range, and merges it with the ranges that it overlaps or touches.
     fn remember(&mut self, range: Range<u64>) {
         let (mut start, mut end) = (range.start, range.end.min(self.until));
         if start >= end {
@@ -198,16 +204,17 @@ impl Doubts {
 }
 
 impl SegmentFile {
-    /// Whether the batches between two positions need no check any more.
+    /// Whether all batches in the byte range `range` have already been verified.
     pub(super) fn is_checked(&self, range: &Range<u64>) -> bool {
         self.trust().is_given() || self.trust().next_check(range).is_none()
     }
 
-    /// A read is planned around the damage that is known then. Somebody else may find more before the read is checked, and
-    /// [`SegmentFile::check`] steps over known damage.
+    /// Checks that `range` overlaps no known damage. A read plan avoids only the damage that is known when it
+    /// is made. Another reader may find more before the read is verified, and [`SegmentFile::check`] skips
+    /// known damage.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] if damage is known between the two positions.
+    /// [`LogError::Corrupt`] if `range` overlaps a known damaged range.
     pub(super) fn check_no_hole(&self, range: &Range<u64>) -> Result<(), LogError> {
         if self.trust().is_given() {
             return Ok(());
@@ -220,10 +227,10 @@ impl SegmentFile {
         found.map_or(Ok(()), |hole| Err(LogError::corrupt(&self.path(), hole.from, base, why.to_owned())))
     }
 
-    /// Checks the batches between two positions, as far as nobody has done so.
+    /// Verifies the batches in the byte range `range` that this process has not verified yet.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] names the first batch that is not what was written there.
+    /// [`LogError::Corrupt`] identifies the first batch that differs from what was written there.
     pub(super) fn check(&self, range: &Range<u64>) -> Result<(), LogError> {
         if self.trust().is_given() {
             return Ok(());
@@ -237,19 +244,21 @@ impl SegmentFile {
     }
 }
 
-/// Batches between two boundaries that the index knows.
+/// The index's information about the next span, which is the run of batches between two index entries.
 enum Stretch {
-    /// What was appended there is known.
+    /// The index records which batches were appended to this span, so the span can be verified against it.
     Known(SpanCheck),
-    /// An entry is damaged, or there is none: only the batches themselves tell.
+    /// The span's index entry is damaged or missing, so only the batches' own checksums and continuity can be
+    /// verified.
     Unknown {
-        /// Where the next good entry is.
+        /// The file position of the next intact index entry, or the end of the checked region.
         until: u64,
     },
 }
 
 impl Check {
-    /// Reads and checks. What was found good, and the first fault behind it.
+    /// Reads and verifies the range. Returns the bytes that passed, and the error for the first fault after
+    /// them, if any.
     pub(super) fn run(&self, file: &SegmentFile) -> (Range<u64>, Result<(), LogError>) {
         match file.handle() {
             Ok(handle) => self.run_on(file, handle),
@@ -260,7 +269,7 @@ impl Check {
         }
     }
 
-    /// As [`Check::run`], by another descriptor of the file.
+    /// Like [`RangeCheck::run`], but reads through `handle`, another descriptor of the same file.
     pub(super) fn run_on(
         &self,
         file: &SegmentFile,
@@ -278,7 +287,7 @@ impl Check {
         good: &mut Range<u64>,
     ) -> Result<(), LogError> {
         let mut spans = self.spans.as_ref().map(|spans| spans.walk(self.wanted.start, self.limit));
-        // Without an index nothing is asked for but whole batches.
+        // Without an index, the requested range always starts at a batch boundary.
         let at_least = if spans.is_some() { 0 } else { self.wanted.start };
         let begin = spans.as_ref().and_then(SpanWalk::begin);
         let (from, offset, epoch) = begin.unwrap_or((at_least, self.base, LeaderEpoch::NONE));
@@ -292,7 +301,8 @@ impl Check {
         while good.end < self.wanted.end {
             let (position, offset) = (batches.position, batches.offset);
             if let Some(hole) = hole_at(&self.holes, position) {
-                // It is known: what lies around it is checked without what the index says of all together.
+                // Skip the known hole. The batches around it are verified individually, since the index's check
+                // covers the complete span.
                 batches.skip_to(hole.to);
                 good.end = hole.to;
                 if let Stretch::Known(check) = &stretch {
@@ -307,8 +317,9 @@ impl Check {
                             good.end = batch.end();
                         }
                     }
-                    // Which one of the batches is in the wrong place only all of them together tell, unless those before it
-                    // are all that there were: an index that was made anew has left out what was damaged then.
+                    // Only the span as a unit can show that a batch is misplaced, so report the span's start.
+                    // The exception is a span whose check already matches: a rebuilt index omits the batches
+                    // that were damaged at the time.
                     Checked::Bad(Fault::Discontinuous { .. }) if matches!(&stretch, Stretch::Known(check) if !check.holds()) =>
                     {
                         return Err(misplaced(file, good.end, self.first_offset(&spans)));
@@ -337,12 +348,12 @@ impl Check {
         Ok(())
     }
 
-    /// The offset with which the present span begins.
+    /// Returns the first offset of the current index span, or the segment's base offset if that is unknown.
     fn first_offset(&self, spans: &Option<SpanWalk<'_>>) -> Offset {
         spans.as_ref().and_then(SpanWalk::begin).map_or(self.base, |(_, offset, _)| offset)
     }
 
-    /// What is known of the batches that come next.
+    /// Returns the index's information about the span that the walk enters next.
     fn stretch(&self, spans: &mut Option<SpanWalk<'_>>) -> Stretch {
         let Some(spans) = spans else { return Stretch::Unknown { until: self.limit } };
         match spans.check() {
@@ -352,8 +363,8 @@ impl Check {
     }
 }
 
-/// Whole batches that are not the ones that were appended there: a write that was meant for another place, or a damaged
-/// field that no checksum of a batch covers.
+/// Builds the error for intact batches that differ from those appended at this position. The cause is a
+/// misdirected write, or damage to a field that the batch checksum does not cover.
 fn misplaced(file: &SegmentFile, position: u64, offset: Offset) -> LogError {
     let cause = "the batches from here on are not those that were appended here".to_owned();
     LogError::corrupt(&file.path(), position, offset, cause)

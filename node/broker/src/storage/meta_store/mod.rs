@@ -1,30 +1,33 @@
-//! A small store for what can be rebuilt: producer snapshots, high watermarks, the node's own catalogue.
+//! A small key-value store for data that can be rebuilt: producer snapshots, high watermarks and the node's own
+//! catalogue.
 //!
-//! Nothing may depend on it for safety: a flush need not survive a power cut, a damaged value reads as absent,
-//! and a store that does not open is thrown away. What must last lives in the logs and the recovery points.
+//! Safety must never depend on this store: a flush need not survive a power loss, a damaged value reads as
+//! absent, and a store that fails to open is discarded. Data that must be durable belongs in the logs and the
+//! recovery points.
 
 use bytes::Bytes;
 use std::fmt;
 
-/// One change: a key and its new value, or `None` to remove it.
+/// One write to a `MetaStore`: a key and its new value, or `None` to remove the key.
 pub type Put = (Vec<u8>, Option<Vec<u8>>);
 
-/// Why the store failed. It can always be done without.
+/// An error from a `MetaStore`. It is never fatal, because the node can rebuild the store's data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the metadata store failed: {0}")]
 pub struct MetaStoreError(pub String);
 
-/// A store of keys and values in key order.
+/// An ordered key-value store for a node's data that can be rebuilt from the logs.
 pub trait MetaStore: fmt::Debug + Send + Sync {
-    /// A key's value, if it is there and whole.
+    /// Returns the value of `key`, or `None` if the value is absent or damaged.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, MetaStoreError>;
 
-    /// Makes all the changes or none. Visible at once, kept after [`MetaStore::flush`].
+    /// Applies all of `puts` atomically. They are visible immediately, and persisted after
+    /// [`MetaStore::flush`].
     fn put_batch(&self, puts: &[Put]) -> Result<(), MetaStoreError>;
 
-    /// Hands everything put to the device. Blocks; may not survive a power cut.
+    /// Writes all previous puts to the device. Blocks. The data may still not survive a power loss.
     fn flush(&self) -> Result<(), MetaStoreError>;
 
-    /// The keys that begin with `prefix` and their values, in key order, at most `count_max`.
+    /// Returns up to `count_max` entries whose keys start with `prefix`, in key order.
     fn scan(&self, prefix: &[u8], count_max: usize) -> Result<Vec<(Bytes, Bytes)>, MetaStoreError>;
 }

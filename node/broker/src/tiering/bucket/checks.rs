@@ -1,4 +1,4 @@
-//! What the active controller asks of the store before it takes a setting.
+//! The checks of the object store that the active controller runs before it accepts a configuration change.
 
 use super::{Bucket, TAKING_OVER};
 use crate::runtime::clock::Clock;
@@ -10,7 +10,8 @@ use highwater_tier::probe;
 const CANNOT_OPEN: &str = "only `highwater serve` and `highwater dev` can use an object store";
 
 impl Bucket {
-    /// Why no topic can begin to use the store now. A store that is merely away is no reason.
+    /// Returns the reason why no topic may enable `remote.storage.enable` now, or `None` if topics may. A
+    /// temporarily unavailable store is not a reason.
     pub(crate) fn refusal_of_topics(&self, image: &MetadataImage) -> Option<String> {
         let has_uploaded = || image.pointers().any(|(_, pointer)| pointer.has_records());
         let why = match self.standing() {
@@ -31,7 +32,8 @@ impl Bucket {
         Some(format!("remote.storage.enable=true is refused: {why}."))
     }
 
-    /// Tries the stores that a change of settings would lead to. Returns why the change is refused.
+    /// Probes each store that a configuration change would put into use. Returns the reason for rejecting the
+    /// change, or `None` if all stores are usable.
     pub(crate) async fn refusal_of_stores(
         &self,
         stores: &[StoreSettings],

@@ -1,4 +1,5 @@
-//! Every node follows the store's newest claim. The active controller also makes the cluster's first one.
+//! The task with which every node polls the store's newest ownership marker. The active controller also writes
+//! the cluster's first marker.
 
 use super::{Metered, TAKING_OVER};
 use crate::tiering::duties::Duties;
@@ -9,27 +10,34 @@ use highwater_tier::claim::{self, ClaimError, Owner, Standing};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node that waits for a claim looks after this time, and then ever more rarely.
+/// The initial polling interval while a node waits for an ownership marker. The interval then doubles with each
+/// poll.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// The longest pause while the store fails or is not ours. Uploads begin so soon after a restore or an outage.
+/// The longest polling interval while the store is failing or this cluster does not own it. It bounds how soon
+/// uploads start after a restore or an outage.
 const PAUSE_WAITING_MAX: Duration = Duration::from_secs(2);
 
-/// The pause while all is well. A cluster that was overtaken stops so soon.
+/// The polling interval while this cluster owns a working store. It bounds how soon the cluster stops writing
+/// after another cluster takes the store over.
 const PAUSE_OWNING: Duration = Duration::from_secs(10);
 
-/// A listing costs ten times as much as a GET, and finds more only if somebody has deleted claims.
+/// How often a node lists all ownership markers. A listing costs ten times as much as a GET, and finds more
+/// only if markers were deleted.
 const LISTING_INTERVAL: Duration = Duration::from_secs(300);
 
-/// A node that starts may have old metadata, and the controller needs a moment to claim. Only what lasts so long is reported.
+/// How long a reason for not writing to the store must persist before it is reported. A starting node may have
+/// stale metadata, and the controller needs a moment to write the ownership marker.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A controller that follows a killed one waits for its lease. Only what lasts longer than that is reported.
+/// How long the controller may lack the lease before that is reported. The successor of a killed controller
+/// must first wait for the old lease to expire.
 const LEASE_PATIENCE: Duration = Duration::from_secs(60);
 
 const SAME_URL: &str = "Give every node the same highwater.tiering.url, also those that are only controllers";
 
-/// Follows the claim for as long as the node runs. `mark` is random, for a cluster that has none yet.
+/// Polls the store's ownership marker for as long as the node runs. `mark` is a random number that becomes the
+/// cluster's store mark if it has none yet.
 pub(crate) async fn follow_claim(duties: Duties, mark: u64) {
     let clock = duties.clock().clone();
     let mut follower = Follower { duties, mark, listed_at: None, waiting_since: None };
@@ -42,22 +50,25 @@ pub(crate) async fn follow_claim(duties: Duties, mark: u64) {
         let until = bucket.is_set().then(|| clock.mono() + rest);
         if clock.before(until, bucket.look.notified()).await.is_some() {
             pause = PAUSE_MIN;
-            // However often somebody asks.
+            // Limit the polling rate, however often the task is woken.
             clock.sleep(PAUSE_MIN / 5).await;
         }
     }
 }
 
+/// The state of the task that polls the store's ownership marker.
 struct Follower {
     duties: Duties,
     mark: u64,
     listed_at: Option<Instant>,
-    /// Since when the node has waited for a level, a claim or a restore.
+    /// The time since which the node has been waiting for a feature level, an ownership marker, the lease or
+    /// the end of a restore.
     waiting_since: Option<Instant>,
 }
 
 impl Follower {
-    /// Looks once. Returns whether the store is this cluster's, and works.
+    /// Reads the ownership marker once, and updates the bucket. Returns whether this cluster owns the store and
+    /// the store works.
     async fn look(&mut self) -> bool {
         let bucket = self.duties.bucket.clone();
         if bucket.metered().is_none() {
@@ -76,7 +87,7 @@ impl Follower {
         let Some(owner) = self.owner(&image) else { return false };
         match self.read(&store, &image, &owner).await {
             Ok(standing) => self.report(&standing, &image),
-            // The alarm tells of these.
+            // The bucket's alarm reports store errors.
             Err(ClaimError::Store(_) | ClaimError::Backup(BackupError::Store(..))) => {}
             Err(error @ ClaimError::Unreadable { .. }) => self.wait(error.to_string()),
             Err(error) => bucket.set_obstacle(Some(format!("nothing is uploaded: {error}"))),
@@ -84,7 +95,8 @@ impl Follower {
         bucket.generation().is_some() && bucket.trouble().is_none() && self.waiting_since.is_none()
     }
 
-    /// This cluster as the owner of a claim, once its metadata allow that.
+    /// Returns this cluster's identity for ownership markers, or `None` while the metadata lacks the cluster
+    /// id, the feature level or the store mark. The active controller proposes a missing store mark.
     fn owner(&mut self, image: &MetadataImage) -> Option<Owner> {
         image.cluster_id()?;
         if !image.takes_pointers() {
@@ -121,7 +133,7 @@ impl Follower {
         let has_changed = before.as_ref() != Some(&standing);
         let may_lack_claim = standing == Standing::Unclaimed || has_changed || lists;
         if may_lack_claim && self.duties.controller.is_active() {
-            // After a failure here, the next look is a thorough one again.
+            // If the next call fails, the next poll lists all markers again.
             self.listed_at = None;
             if standing == Standing::Unclaimed {
                 bucket.ask_for_audit();
@@ -140,7 +152,7 @@ impl Follower {
     fn report(&mut self, standing: &Standing, image: &MetadataImage) {
         let lacking = self.brokers_without_store(image);
         if self.waiting_since.is_none() && standing.generation().is_some() && lacking.is_none() {
-            // The store may have been another cluster's until now.
+            // Clear the reason, because another cluster may have owned the store until now.
             self.duties.bucket.set_obstacle(None);
         }
         match standing {
@@ -177,7 +189,8 @@ impl Follower {
         }
     }
 
-    /// What is to be said of brokers that cannot upload. A store that is set for all brokers reaches every one.
+    /// Returns an operator message that names a broker without an object store, if there is one. A store in the
+    /// cluster-wide broker defaults applies to every broker.
     fn brokers_without_store(&self, image: &MetadataImage) -> Option<String> {
         let is_set_for_all =
             image.config(&ConfigResource::BrokerDefault).contains_key("highwater.tiering.url");
@@ -191,7 +204,8 @@ impl Follower {
         self.wait_for(PATIENCE, obstacle);
     }
 
-    /// Reports an obstacle if it lasts while the cluster has a controller.
+    /// Reports `reason` as the bucket's write blocker once the wait has lasted for `grace_period`. The period
+    /// restarts while the cluster has no active controller.
     fn wait_for(&mut self, patience: Duration, obstacle: String) {
         let now = self.duties.clock().mono();
         if self.duties.controller.active_controller().is_none() {

@@ -1,4 +1,5 @@
-//! What a node knows of its cluster's lease on the store. [`leasing`](crate::tiering::leasing) holds it.
+//! The bucket's view of the cluster's lease on the object store. [`leasing`](crate::tiering::leasing) acquires
+//! and renews the lease.
 
 use super::{Bucket, Metered, place};
 use crate::controller::ControllerCell;
@@ -11,7 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 impl Bucket {
-    /// Allows writes while the metadata say that the present controller holds the lease on this very store.
+    /// Allows writes to the store only while the metadata shows that the current controller holds the lease, or
+    /// that no lease is required.
     pub(crate) fn follow_lease(&self, image: &MetadataImage, controller: &ControllerCell) {
         if !self.is_set() {
             return;
@@ -26,7 +28,7 @@ impl Bucket {
         }
     }
 
-    /// The lease, if this node holds it.
+    /// Returns the store's lease if this node holds it.
     pub(in crate::tiering) fn lease(&self) -> Option<Lease> {
         self.state.lock().lease
     }
@@ -39,7 +41,8 @@ impl Bucket {
         self.state.lock().lease_fault
     }
 
-    /// Notes what the controller holds, and what is wrong. The log has each fault once.
+    /// Records the lease that this controller holds, and the lease's fault, if any. Logs a fault only when it
+    /// changes.
     pub(in crate::tiering) fn set_lease(&self, lease: Option<Lease>, fault: Option<&'static str>) {
         let mut state = self.state.lock();
         if let Some(why) = fault.filter(|_| state.lease_fault != fault) {
@@ -48,7 +51,8 @@ impl Bucket {
         (state.lease, state.lease_fault) = (lease, fault);
     }
 
-    /// Whether uploads can succeed now or soon: the store answers, is this cluster's, and no other has its lease.
+    /// Whether uploads can succeed now or soon: the store responds, this cluster owns it, and no other cluster
+    /// holds its lease.
     pub(in crate::tiering) fn is_usable(&self) -> bool {
         let state = self.state.lock();
         let is_lost = state.has_lost_lease();
@@ -57,7 +61,7 @@ impl Bucket {
         is_ours && !is_lost && !self.meter.has_just_failed()
     }
 
-    /// Whether another cluster has the claim or the lease.
+    /// Whether another cluster owns the store or holds its lease. An unreadable lease also counts.
     pub(in crate::tiering) fn is_taken(&self) -> bool {
         let state = self.state.lock();
         matches!(state.standing, Some(Standing::Foreign(_))) || state.has_lost_lease()
@@ -67,27 +71,30 @@ impl Bucket {
         self.state.lock().has_lost_lease()
     }
 
-    /// A checksum of what tells this store from another.
+    /// Returns a checksum of the store's URL, endpoint and account, or `None` if no store is configured.
     pub(in crate::tiering) fn place(&self) -> Option<u32> {
         let state = self.state.lock();
         let (url, endpoint, account) = place(state.settings.as_ref()?);
         Some(crc32c([url, endpoint.unwrap_or_default(), account.unwrap_or_default()].join(" ").as_bytes()))
     }
 
-    /// Whether the store is a directory that the cluster may have used before: then an empty one may be a mount point.
+    /// Whether the store is a local directory that the cluster may have used before. If such a directory is
+    /// empty, it may be an unmounted mount point.
     pub(super) fn may_be_unmounted(&self, image: &MetadataImage) -> bool {
         let is_in_bucket = |url: &str| url.contains("://") && !url.to_ascii_lowercase().starts_with("file:");
         let is_directory = self.state.lock().settings.as_ref().is_some_and(|it| !is_in_bucket(&it.url));
         is_directory && image.store_lease().place.is_none_or(|before| Some(before) == self.place())
     }
 
-    /// The store for the lease itself, which is written while nothing else may be.
+    /// Returns a handle to the store that always allows writes. The lease is written through it, while all
+    /// other writes are still forbidden.
     pub(in crate::tiering) fn unguarded(&self) -> Option<Arc<dyn Store>> {
         let store = self.metered()?;
         Some(Arc::new(Metered { may_write: Arc::new(AtomicBool::new(true)), ..Metered::clone(&store) }))
     }
 
-    /// The same without what this process remembers of it: a directory that has vanished counts as empty.
+    /// Reopens the store without this process's cached state, so that a vanished directory counts as empty. The
+    /// returned handle always allows writes.
     pub(in crate::tiering) fn open_anew(&self) -> Result<Arc<dyn Store>, StoreError> {
         let unusable = || StoreError::new(StoreErrorKind::Refused, self.trouble().unwrap_or_default());
         let (store, settings) = (self.metered().ok_or_else(unusable)?, self.state.lock().settings.clone());

@@ -1,4 +1,4 @@
-//! The time limit, the counters and the alarm around each request to the store.
+//! Wraps each request to the object store with a timeout, counters and the failure alarm.
 
 use crate::runtime::clock::Clock;
 use bytes::Bytes;
@@ -12,33 +12,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The alarm ends when no request has failed for so long. A store that fails now and then so raises one alarm, not hundreds.
+/// A successful request clears the store's alarm only if no request has failed for this long. An intermittently
+/// failing store thus raises one alarm instead of hundreds.
 const CALM: Duration = Duration::from_secs(3);
 
-/// A key may allow reading and not writing. So other operations end the alarm of a refusal only after this time.
+/// The time after a rejected request before a success of another operation type clears the alarm. It is long
+/// because credentials may allow reads but not writes.
 const CALM_AFTER_REFUSAL: Duration = Duration::from_secs(300);
 
-/// A request has one more second for so many bytes. Twenty transfers can so share a line of 10 Mbit/s.
+/// The slowest transfer rate that is tolerated: a request's timeout grows by one second for this many bytes.
+/// Twenty transfers can thus share a 10 Mbit/s link.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
-/// A kind of request.
+/// The type of a request to the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Reads an object, or a part of it.
     Get,
-    /// Writes one.
+    /// Writes an object.
     Put,
-    /// Deletes one.
+    /// Deletes an object.
     Delete,
-    /// Lists names.
+    /// Lists object names.
     List,
 }
 
 impl Operation {
-    /// All of them.
+    /// All operation types, in the order of their discriminants.
     pub const ALL: [Self; 4] = [Self::Get, Self::Put, Self::Delete, Self::List];
 
-    /// Its name in metrics.
+    /// Returns the operation's label in metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -49,32 +52,34 @@ impl Operation {
     }
 }
 
-/// Running totals of a node's requests to its store.
+/// Cumulative counters of a node's requests to its object store.
 #[derive(Debug, Default)]
 pub struct StoreCounters {
     requests: [AtomicU64; Operation::ALL.len()],
     errors: [AtomicU64; Operation::ALL.len()],
-    /// Bytes that the store has taken.
+    /// The bytes successfully written to the store.
     pub bytes_sent: AtomicU64,
-    /// Bytes that were read from it.
+    /// The bytes read from the store.
     pub bytes_received: AtomicU64,
-    /// Times that an object was damaged or missing.
+    /// The number of times that an object was found damaged or missing.
     pub damages: AtomicU64,
 }
 
 impl StoreCounters {
-    /// How many requests of this kind were begun.
+    /// Returns the number of requests of this type that were started.
     pub fn requests(&self, operation: Operation) -> u64 {
         self.requests[operation as usize].load(Ordering::Relaxed)
     }
 
-    /// How many have failed. The answer that an object is there, or is not, is no failure.
+    /// Returns the number of requests of this type that failed. `NotFound` and `Exists` responses do not count
+    /// as failures.
     pub fn errors(&self, operation: Operation) -> u64 {
         self.errors[operation as usize].load(Ordering::Relaxed)
     }
 }
 
-/// What a node knows of its requests. It outlives changes of the settings.
+/// A node's request counters and failure alarm for the object store. They outlive changes of the store's
+/// settings.
 #[derive(Debug)]
 pub(super) struct Meter {
     clock: Clock,
@@ -82,14 +87,14 @@ pub(super) struct Meter {
     alarm: Mutex<Option<Failing>>,
 }
 
-/// A store whose requests fail.
+/// The alarm that is raised while requests to the object store fail, with the most recent error.
 #[derive(Debug)]
 struct Failing {
     since: Instant,
     last_at: Instant,
     operation: Operation,
     error: StoreError,
-    /// Whether a request that says something about this failure has succeeded since.
+    /// Whether a request that shows recovery from this failure has succeeded since the last error.
     has_answered: bool,
 }
 
@@ -98,7 +103,8 @@ impl Meter {
         Self { clock, counters: StoreCounters::default(), alarm: Mutex::default() }
     }
 
-    /// For how long the store has failed, and how.
+    /// Returns a message with the duration and the last error of the store's current failure, or `None` if no
+    /// alarm is raised.
     pub(super) fn alarm(&self) -> Option<String> {
         let alarm = self.alarm.lock();
         let Failing { since, error, .. } = alarm.as_ref()?;
@@ -108,17 +114,17 @@ impl Meter {
         ))
     }
 
-    /// Whether the alarm is about a refusal, which lasts until somebody changes something.
+    /// Whether the alarm's last error is a rejection by the store, which persists until an operator intervenes.
     pub(super) fn is_refused(&self) -> bool {
         self.alarm.lock().as_ref().is_some_and(|failing| failing.error.kind == StoreErrorKind::Refused)
     }
 
-    /// Whether the last request has failed.
+    /// Whether the last conclusive request to the store failed.
     pub(super) fn has_just_failed(&self) -> bool {
         self.alarm.lock().as_ref().is_some_and(|failing| !failing.has_answered)
     }
 
-    /// New settings get an alarm of their own if they fail, too.
+    /// Clears the alarm when the settings change, so that a failure under the new settings raises a new alarm.
     pub(super) fn forget_alarm(&self) {
         *self.alarm.lock() = None;
     }
@@ -130,7 +136,7 @@ impl Meter {
             tracing::error!(
                 operation = operation.name(),
                 %error,
-                "the object store fails: uploads, backups and reads of old records wait, and the disk keeps what is \
+                "the object store fails: uploads, backups and reads of old records wait, and the disk retains the records that are \
                  not uploaded"
             );
         }
@@ -162,15 +168,18 @@ impl Meter {
     }
 }
 
-/// A store as a node uses it.
+/// A wrapper around an object store that adds timeouts, metrics, and the rejection of writes while this cluster
+/// may not write.
 #[derive(Clone, Debug)]
 pub(super) struct Metered {
     pub(super) inner: Arc<dyn Store>,
     pub(super) meter: Arc<Meter>,
     pub(super) timeout: Duration,
-    /// Whether the newest claim is this cluster's. The same store with other keys shares it.
+    /// Whether this cluster may write: it has the newest ownership marker and any required lease. Handles to
+    /// the same store with other credentials share this flag.
     pub(super) may_write: Arc<AtomicBool>,
-    /// Whether it has a claim. If not, it may be unmounted or mistyped, and says nothing about the objects that it lacks.
+    /// Whether the store contains an ownership marker. A store without one may be unmounted or mistyped, so its
+    /// `NotFound` does not prove that an object is lost.
     pub(super) is_claimed: Arc<AtomicBool>,
 }
 
@@ -179,7 +188,8 @@ impl Metered {
         self.may_write.store(may_write, Ordering::Release);
     }
 
-    /// The refusal of a write, if the store is not this cluster's.
+    /// Returns a future that fails with a rejection if this cluster may not write to the store, and otherwise
+    /// `None`.
     fn refusal(&self) -> Option<Pending<()>> {
         if self.may_write.load(Ordering::Acquire) {
             return None;
@@ -188,7 +198,8 @@ impl Metered {
         Some(Box::pin(ready(Err(error))))
     }
 
-    /// Gives a request its time limit. `count` sees a good answer.
+    /// Runs `request` with a timeout that grows with `bytes`, and records the outcome. Calls `count` with a
+    /// successful response.
     fn send<T: Send + 'static>(
         &self,
         operation: Operation,
@@ -227,7 +238,8 @@ impl Store for Metered {
         self.refusal().unwrap_or_else(|| self.send_put(bytes, self.inner.put(name, parts)))
     }
 
-    /// A claim is written with this, so it needs none.
+    /// Creates an object without checking the write permission, because the ownership marker itself is written
+    /// this way.
     fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
         self.send_put(body.len(), self.inner.put_new(name, body))
     }

@@ -1,7 +1,8 @@
-//! A node's way to its object store, and whether it may write there.
+//! A node's access to its object store, and its permission to write there.
 //!
-//! [`Bucket`] opens the store that the settings name, and opens it anew when they change. `metered` puts a time limit, counters and
-//! the alarm around each request. `claiming` follows the store's newest claim ([`highwater_tier::claim`]).
+//! [`Bucket`] opens the configured store, and reopens it when the settings change. `metered` wraps each request
+//! with a timeout, counters and the failure alarm. `ownership` monitors the store's newest ownership marker
+//! ([`highwater_tier::claim`]).
 
 mod checks;
 mod claiming;
@@ -25,29 +26,31 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// What an operator can do about a store that another cluster has claimed.
+/// Advice for the operator in error messages about a store that another cluster owns.
 const TAKING_OVER: &str = "`highwater restore` takes it over, and `highwater backup reclaim` takes it back after a mistaken \
     restore; or give this cluster another prefix in highwater.tiering.url";
 
-/// Opens the store that these settings name. It sends no request, and does not wait for the network.
+/// A function that opens the object store for the given settings. It must not send a request or wait for the
+/// network.
 pub type OpenStore = Arc<dyn Fn(&StoreSettings) -> Result<Arc<dyn Store>, StoreError> + Send + Sync>;
 
-/// See the [module](self).
+/// A node's handle to its object store. It reopens the store when the settings change, and tracks ownership,
+/// the lease and failures to decide whether the node may write.
 pub struct Bucket {
     open: Option<OpenStore>,
     meter: Arc<Meter>,
     state: Mutex<State>,
     changed: watch::Sender<()>,
-    /// Wakes the task that follows the claim.
+    /// Wakes the task that monitors the store's ownership marker.
     look: Notify,
-    /// Wakes the controller's tasks, which rest while no store is set.
+    /// Wakes the controller's tasks, which sleep while no store is configured.
     configured: Notify,
-    /// Wakes the task that holds the lease.
+    /// Wakes the task that acquires and renews the store's lease.
     pub(super) lease_news: Notify,
-    /// The store may lack objects that the metadata name.
+    /// Whether an audit is requested, because the store may lack objects that the metadata refers to.
     wants_audit: AtomicBool,
     pub(super) backups: Mutex<BackupStatus>,
-    /// Held while a backup of the metadata is written.
+    /// The state of the metadata backup writer. The lock is held while a backup is written.
     pub(super) written: tokio::sync::Mutex<Written>,
 }
 
@@ -55,15 +58,17 @@ pub struct Bucket {
 struct State {
     settings: Option<StoreSettings>,
     store: Option<Arc<Metered>>,
-    /// `None` until the claim was read.
+    /// Which cluster owns the store. `None` until the ownership marker has been read.
     standing: Option<Standing>,
-    /// Why the node does not write although the store answers.
+    /// The reason why the node does not write to the store although the store responds, as a message for the
+    /// operator.
     obstacle: Option<String>,
-    /// Whether the metadata allow writes: the present controller holds the lease, or the cluster's level has none.
+    /// Whether the metadata allows writes: the current controller holds the lease, or the cluster's feature
+    /// level requires no lease.
     is_leased: bool,
     /// The lease that this node holds as the active controller.
     lease: Option<Lease>,
-    /// What is wrong with the lease. Only the active controller knows.
+    /// The operator message for a lost, damaged or contested lease. Only the active controller sets it.
     lease_fault: Option<&'static str>,
 }
 
@@ -72,12 +77,12 @@ impl State {
         self.standing.as_ref()?.generation().filter(|_| self.is_leased)
     }
 
-    /// Whether another cluster has the lease, or nobody can read it.
+    /// Whether another cluster holds the lease, or the lease is unreadable.
     const fn has_lost_lease(&self) -> bool {
         self.lease_fault.is_some() && self.lease.is_none()
     }
 
-    /// Lets the store know what it may do.
+    /// Copies the write permission, and whether an ownership marker exists, into the metered store's flags.
     fn tell_store(&self) {
         if let Some(store) = &self.store {
             store.allow_writes(self.generation().is_some());
@@ -94,7 +99,7 @@ impl fmt::Debug for Bucket {
 }
 
 impl Bucket {
-    /// The bucket of a node that starts with these settings.
+    /// Creates the bucket of a node, and opens the store that `config` specifies, if any.
     pub(crate) fn new(open: Option<OpenStore>, clock: &Clock, config: &TieringConfig) -> Arc<Self> {
         let bucket = Self {
             open,
@@ -112,71 +117,78 @@ impl Bucket {
         Arc::new(bucket)
     }
 
-    /// The store, for one request or a few: after a change of its keys there is another. It reads whoever owns the store, and
-    /// refuses to write or delete unless this cluster does.
+    /// Returns the current store. Use it only for a few requests, because a change of credentials replaces it.
+    /// It allows reads regardless of the owner, and rejects writes and deletions unless this cluster owns the
+    /// store.
     pub fn store(&self) -> Option<Arc<dyn Store>> {
         Some(self.metered()?)
     }
 
-    /// The generation under which this cluster writes; `None` if it may not, or does not know yet.
+    /// Returns the ownership generation under which this cluster writes, or `None` if it may not write or does
+    /// not know yet.
     pub fn generation(&self) -> Option<u32> {
         self.state.lock().generation()
     }
 
-    /// Whose the store is; `None` if there is none, or its claim was not read yet.
+    /// Returns which cluster owns the store, or `None` if no store is open or its ownership marker has not been
+    /// read yet.
     pub fn standing(&self) -> Option<Standing> {
         self.state.lock().standing.clone()
     }
 
-    /// Tells when [`Bucket::store`] or [`Bucket::standing`] change. No seed decides the order in which a watch wakes several
-    /// tasks, so one task of a node waits for it.
+    /// Subscribes to changes of [`Bucket::store`] and [`Bucket::ownership`]. Only one task per node should wait
+    /// on this, because the order in which a watch channel wakes several tasks is not determined by a
+    /// simulation's seed.
     pub fn changed(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Has the claim read at once.
+    /// Wakes the tasks that read the ownership marker and the lease, so that they check both immediately.
     pub fn look_again(&self) {
         self.look.notify_one();
         self.lease_news.notify_one();
     }
 
-    /// Whether the settings name a store.
+    /// Whether the settings configure an object store.
     pub fn is_set(&self) -> bool {
         self.state.lock().settings.is_some()
     }
 
-    /// Whether the program that runs this node can open stores at all.
+    /// Whether the program that runs this node supports object stores at all.
     pub(crate) const fn can_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Whether the store fails, or something keeps this node from using it as it should.
+    /// Whether the store's requests are failing, or a lease or ownership problem prevents this node from using
+    /// the store normally.
     pub fn is_failing(&self) -> bool {
         self.trouble().is_some()
     }
 
-    /// Why this node cannot use its store, for an operator.
+    /// Returns the reason why this node cannot use its store, as a message for an operator, or `None` if there
+    /// is no problem.
     pub fn trouble(&self) -> Option<String> {
         let obstacle = || self.state.lock().obstacle.clone();
         self.meter.alarm().or_else(|| self.lease_fault().map(str::to_owned)).or_else(obstacle)
     }
 
-    /// Running totals of the requests.
+    /// Returns the cumulative counters of this node's requests to the store.
     pub fn counters(&self) -> &StoreCounters {
         &self.meter.counters
     }
 
-    /// Counts an object that should be there, and is damaged or missing.
+    /// Increments the counter of objects that were found damaged or missing.
     pub fn count_damage(&self) {
         self.meter.counters.damages.fetch_add(1, Relaxed);
     }
 
-    /// How current the backups of the metadata are. Only the active controller knows.
+    /// Returns the freshness of the metadata backups. It is only meaningful on the active controller.
     pub fn backup_status(&self) -> BackupStatus {
         *self.backups.lock()
     }
 
-    /// Puts settings in force. A store that could not be opened is tried again.
+    /// Applies the tiering settings, and reopens the store if they changed or the last attempt to open it
+    /// failed.
     pub(crate) fn configure(&self, config: &TieringConfig) {
         let mut state = self.state.lock();
         let is_same = state.settings == config.store;
@@ -189,7 +201,7 @@ impl Bucket {
             self.meter.forget_alarm();
         }
         if state.settings.as_ref().map(place) != config.store.as_ref().map(place) {
-            // Whoever still holds the old store may no longer write to it.
+            // Tasks that still hold the old store must no longer write to it.
             state.store.iter().for_each(|old| old.allow_writes(false));
             *state = State::default();
         }
@@ -227,7 +239,8 @@ impl Bucket {
         self.state.lock().store.clone()
     }
 
-    /// Takes what a look at `store` has found, unless the settings have changed meanwhile.
+    /// Records the ownership status that was read from `store`, unless a change of settings has replaced that
+    /// store in the meantime.
     fn stands(&self, store: &Arc<Metered>, standing: Standing) {
         let mut state = self.state.lock();
         let is_current = state.store.as_ref().is_some_and(|current| Arc::ptr_eq(current, store));
@@ -244,7 +257,8 @@ impl Bucket {
         self.changed.send_replace(());
     }
 
-    /// Notes why the node does not write, or that nothing is in its way. The log has each reason once.
+    /// Sets the reason why the node does not write to the store, or clears it with `None`. Logs the reason only
+    /// when it changes.
     fn set_obstacle(&self, obstacle: Option<String>) {
         let mut state = self.state.lock();
         let url = state.settings.as_ref().map(|settings| settings.url.as_str());
@@ -256,11 +270,11 @@ impl Bucket {
         state.obstacle = obstacle;
     }
 
-    /// Rests for so long, and then for as long as no store is set.
+    /// Sleeps for `delay`, and then for as long as no store is configured.
     pub(super) async fn rest(&self, clock: &Clock, time: Duration) {
         clock.sleep(time).await;
         loop {
-            // Before the settings are read, so that no change falls between the two.
+            // Register before reading the settings, so that no change in between is missed.
             let configured = self.configured.notified();
             if self.is_set() {
                 return;
@@ -270,7 +284,8 @@ impl Bucket {
     }
 }
 
-/// What tells one store from another. Keys do not, but for Azure their id is the account.
+/// Returns the URL, endpoint and account that identify a store. Credentials are not part of the identity,
+/// except that Azure's key id is the account name.
 fn place(settings: &StoreSettings) -> (&str, Option<&str>, Option<&str>) {
     let account = if settings.url.starts_with("az") { settings.access_key_id.as_deref() } else { None };
     (&settings.url, settings.endpoint.as_deref(), account)
