@@ -1,4 +1,5 @@
-//! Builds the batches that the broker itself writes: for coordinators, metadata, its own client, and compaction.
+//! Builds the record batches that the broker writes itself: for coordinators, the metadata log, the built-in
+//! client and compaction.
 
 use super::compression::{self, Codec, Compression};
 use super::header::{Attributes, BatchHeader};
@@ -8,22 +9,23 @@ use super::{HEADER_BYTES, LENGTH_OVERHEAD_BYTES, varint};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
-/// Collects records and seals them into one batch.
+/// Collects records and encodes them as one record batch.
 ///
-/// Group: [`Builder::new`], [`Builder::idempotent`] and [`Builder::control`] say what kind of batch it is;
-/// [`Builder::push`] adds records; [`Builder::build`] seals. [`Builder::retaining`] is for the cleaner, with
-/// [`Builder::keep`] instead of `push`.
+/// Create the builder with [`BatchBuilder::new`], optionally call [`BatchBuilder::idempotent`] or
+/// [`BatchBuilder::control`], add records with [`BatchBuilder::push`], and finish with [`BatchBuilder::build`].
+/// The log cleaner uses [`BatchBuilder::retaining`] and [`BatchBuilder::retain`] instead of `new` and `push`.
 #[derive(Clone, Debug)]
 pub struct Builder {
     header: BatchHeader,
     compression: Compression,
     records: Vec<u8>,
-    /// The batch that was there before, whose offsets and times are kept.
+    /// The header of the batch that is being rewritten, whose offsets and timestamps are preserved. `None` for
+    /// a new batch.
     original: Option<BatchHeader>,
 }
 
 impl Builder {
-    /// An empty batch of a producer without id.
+    /// Creates a builder for an empty batch without a producer id.
     pub fn new(compression: impl Into<Compression>) -> Self {
         let compression = compression.into();
         Self {
@@ -47,18 +49,20 @@ impl Builder {
         }
     }
 
-    /// A batch that keeps some records of `original`, at their offsets, and everything else its header says.
+    /// Creates a builder that rewrites the batch `original` with a subset of its records. The records keep
+    /// their offsets, and the other header fields are preserved.
     ///
-    /// The last offset delta stays, so that offsets behind the last kept record are never given again (ST-10). A batch
-    /// that is kept for these and for its producer's numbers alone has no codec, which readers would try on nothing, and
-    /// the largest timestamp of the original, by which its producer's time is reckoned.
+    /// The last offset delta is preserved too, so that offsets after the last retained record are never
+    /// reassigned (ST-10). A batch that retains no records exists only for its offsets and its producer's
+    /// sequence numbers. Such a batch has no codec, because readers would try to decompress empty data. It
+    /// keeps the original's maximum timestamp, which determines when its producer was last active.
     pub fn retaining(original: &BatchHeader) -> Self {
         let codec = original.attributes.codec().unwrap_or_default();
         let header = BatchHeader { record_count: 0, max_timestamp: Timestamp::NONE, ..*original };
         Self { header, compression: codec.into(), records: Vec::new(), original: Some(*original) }
     }
 
-    /// Numbers the batch for an idempotent producer.
+    /// Sets the producer id, epoch and base sequence of an idempotent producer's batch.
     #[must_use]
     pub const fn idempotent(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: Sequence) -> Self {
         self.header.producer_id = id;
@@ -67,21 +71,21 @@ impl Builder {
         self
     }
 
-    /// Makes the batch a marker, which consumers skip.
+    /// Marks the batch as a control batch, which consumers skip.
     #[must_use]
     pub const fn control(mut self) -> Self {
         self.header.attributes = self.header.attributes.control();
         self
     }
 
-    /// Makes the batch part of a transaction.
+    /// Marks the batch as part of a transaction.
     #[must_use]
     pub const fn transactional(mut self) -> Self {
         self.header.attributes = self.header.attributes.transactional();
         self
     }
 
-    /// Adds a record behind those already there.
+    /// Appends a record to the batch.
     pub fn push(
         &mut self,
         timestamp: Timestamp,
@@ -89,7 +93,7 @@ impl Builder {
         value: Option<&[u8]>,
         headers: &[Header],
     ) {
-        assert!(self.original.is_none(), "a retaining builder takes records with their offsets: keep");
+        assert!(self.original.is_none(), "a retaining builder needs `retain`, not `push`");
         let index = self.header.record_count;
         if index == 0 {
             self.header.base_timestamp = timestamp;
@@ -98,43 +102,46 @@ impl Builder {
         self.put(timestamp, index, key, value, headers);
     }
 
-    /// Adds a record of the original batch. Records must come in the order they had there.
+    /// Appends a record of the original batch at its original offset. Records must be added in their original
+    /// order.
     pub fn keep(&mut self, record: &Record) {
-        assert!(self.original.is_some(), "only a retaining builder knows an original: push");
+        assert!(self.original.is_some(), "`retain` needs a retaining builder; use `push`");
         let delta = i32::try_from(record.offset.0 - self.header.base_offset.0).ok();
         let delta = delta.filter(|d| (0..=self.header.last_offset_delta).contains(d));
-        let delta = delta.expect("a record kept lies within its original batch");
+        let delta = delta.expect("a retained record lies within its original batch");
         self.put(record.timestamp, delta, record.key.as_deref(), record.value.as_deref(), &record.headers);
     }
 
-    /// Marks the batch's tombstones as removable from `at` on (KIP-534). Before any record is kept.
+    /// Sets the time from which compaction may remove the batch's tombstones (KIP-534). Must be called before
+    /// the first [`BatchBuilder::retain`].
     #[must_use]
     pub fn delete_horizon(mut self, at: Timestamp) -> Self {
         assert!(
             self.original.is_some() && self.header.record_count == 0,
-            "a horizon is set before the first record is kept"
+            "the delete horizon must be set before the first record is retained"
         );
         self.header.attributes = self.header.attributes.with_delete_horizon();
         self.header.base_timestamp = at;
         self
     }
 
-    /// How many records there are.
+    /// Returns the number of records added so far.
     pub const fn len(&self) -> usize {
         self.header.record_count as usize
     }
 
-    /// Whether there are none.
+    /// Returns whether no record has been added.
     pub const fn is_empty(&self) -> bool {
         self.header.record_count == 0
     }
 
-    /// The batch's size so far, were it not compressed.
+    /// Returns the current uncompressed size of the batch, including its header.
     pub const fn size_bytes(&self) -> usize {
         HEADER_BYTES + self.records.len()
     }
 
-    /// Seals the batch, which must have a record unless it retains an original's offsets.
+    /// Compresses the records and computes the batch's length and CRC. Panics if the batch has no records,
+    /// unless the builder was created by [`BatchBuilder::retaining`].
     pub fn build(mut self) -> ValidBatch {
         assert!(self.original.is_some() || !self.is_empty(), "a batch has at least one record");
         if let Some(original) = self.original.filter(|_| self.is_empty()) {
@@ -157,7 +164,7 @@ impl Builder {
             .expect("compressing from memory to memory cannot fail")
         };
         self.header.batch_length = i32::try_from(bytes.len() - LENGTH_OVERHEAD_BYTES)
-            .expect("a batch of the broker's own is far smaller than 2 GiB");
+            .expect("a batch built by the broker is far smaller than 2 GiB");
         self.header.seal(&bytes[HEADER_BYTES..]);
         bytes[..HEADER_BYTES].copy_from_slice(&self.header.encode());
         ValidBatch::built(self.header, bytes.into())
@@ -198,7 +205,7 @@ impl Builder {
             put_nullable(out, Some(&header.key));
             put_nullable(out, header.value.as_deref());
         }
-        debug_assert_eq!(out.len() - body, size, "the size was computed right");
+        debug_assert_eq!(out.len() - body, size, "the encoded record has the computed size");
     }
 }
 

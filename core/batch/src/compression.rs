@@ -1,4 +1,5 @@
-//! Kafka's codecs as byte streams: decoding through a small window, encoding into a bounded buffer.
+//! Kafka's compression codecs as byte streams. Decompression goes through a small window, and compression
+//! writes into a bounded buffer.
 
 use super::snappy;
 use bytes::Buf;
@@ -6,15 +7,16 @@ use bytes::Bytes;
 use std::io::{self, Read, Write};
 use zstd::zstd_safe::{DCtx, ResetDirective};
 
-/// How a batch's records are compressed. The numbers are Kafka's.
+/// The compression codec of a batch's records. The discriminants are Kafka's codec ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// gzip (RFC 1952).
     Gzip,
-    /// Snappy, in xerial's framing as Java writes it or plain as librdkafka does.
+    /// Snappy, either in xerial's framing as the Java client writes it, or as one raw block as librdkafka
+    /// writes it.
     Snappy,
     /// LZ4 frames.
     Lz4,
@@ -23,7 +25,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// The codec of an id; the id itself if there is none.
+    /// Returns the codec with this id, or `Err(id)` if the id is unknown.
     pub const fn from_id(id: i16) -> Result<Self, i16> {
         match id {
             0 => Ok(Self::None),
@@ -35,12 +37,12 @@ impl Codec {
         }
     }
 
-    /// The id in a batch's attributes.
+    /// Returns the codec's id, as stored in a batch's attributes.
     pub const fn id(self) -> i16 {
         self as i16
     }
 
-    /// The name in `compression.type`.
+    /// Returns the codec's name, as used in `compression.type`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -52,15 +54,16 @@ impl Codec {
     }
 }
 
-/// A codec with its level, for bytes that the broker compresses itself.
+/// A codec and its compression level, for data that the broker compresses itself.
 ///
-/// `level` is `compression.gzip.level` or `compression.zstd.level` in Kafka's ranges; `None` is the codec's own
-/// default. LZ4 has one speed here, so `compression.lz4.level` changes nothing; snappy knows no levels.
+/// `level` is `compression.gzip.level` or `compression.zstd.level`, in Kafka's ranges; `None` selects the
+/// codec's default. This LZ4 implementation has only one level, so `compression.lz4.level` has no effect.
+/// Snappy has no levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compression {
-    /// Which codec.
+    /// The compression codec.
     pub codec: Codec,
-    /// How hard it tries.
+    /// The compression level for gzip or zstd. `None` selects the codec's default.
     pub level: Option<i32>,
 }
 
@@ -70,18 +73,19 @@ impl From<Codec> for Compression {
     }
 }
 
-/// The size of the window that compressed records pass through.
+/// The size of the buffer (the window) into which compressed records are decompressed, one part at a time.
 pub(super) const WINDOW_BYTES: usize = 32 << 10;
 
-/// What decompression may make of one batch, whatever a caller allows. Real batches are a few MiB.
+/// The hard limit on the decompressed size of one batch, even if a caller allows more. Real batches have a few
+/// MiB.
 pub(super) const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
 
-/// A scratch that grew beyond this gives its memory back after use.
+/// The size above which a [`DecompressionScratch`] frees its Snappy buffer or zstd context after use.
 const SCRATCH_BYTES_MAX: usize = 8 << 20;
 
-/// Memory that validating compressed batches needs, kept from batch to batch.
+/// Reusable buffers and codec state for validating compressed batches.
 ///
-/// One per worker is enough. Nothing of one batch is visible to the next.
+/// One instance per worker is enough. No data of one batch is visible to the next.
 #[derive(Default)]
 pub struct Scratch {
     pub(super) window: Vec<u8>,
@@ -99,12 +103,13 @@ impl std::fmt::Debug for Scratch {
 }
 
 impl Scratch {
-    /// A scratch that has allocated nothing yet.
+    /// Creates an empty scratch space, which allocates on first use.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A decoder over `compressed`, and the window its output goes through.
+    /// Returns a decoder for `compressed` that reuses this scratch space, and the window buffer for the
+    /// decoder's output.
     pub(super) fn decoder(
         &mut self,
         codec: Codec,
@@ -125,7 +130,7 @@ impl Scratch {
         Ok((decoder, &mut self.window))
     }
 
-    /// Gives up what one odd batch made grow.
+    /// Frees the buffers that an unusually large batch has grown beyond `SCRATCH_BYTES_MAX`.
     pub(super) fn trim(&mut self) {
         if self.block.capacity() > SCRATCH_BYTES_MAX {
             self.block = Vec::new();
@@ -136,7 +141,7 @@ impl Scratch {
     }
 }
 
-/// A stream of decompressed bytes.
+/// A reader that decompresses a batch's records with one of Kafka's codecs.
 pub(super) enum Decoder<'a> {
     Plain(bytes::buf::Reader<Bytes>),
     Gzip(Box<flate2::bufread::MultiGzDecoder<bytes::buf::Reader<Bytes>>>),
@@ -147,7 +152,7 @@ pub(super) enum Decoder<'a> {
 }
 
 impl Decoder<'static> {
-    /// A decoder that borrows nothing.
+    /// Creates a decoder that owns its buffers instead of borrowing a [`DecompressionScratch`].
     pub(super) fn new(codec: Codec, compressed: Bytes) -> io::Result<Self> {
         Ok(match codec {
             Codec::None => Self::Plain(compressed.reader()),
@@ -172,7 +177,7 @@ impl Read for Decoder<'_> {
     }
 }
 
-/// A buffer that refuses to grow beyond its limit.
+/// An output buffer whose writes fail with `FileTooLarge` if it would grow beyond `len_max` bytes.
 struct Bounded {
     bytes: Vec<u8>,
     len_max: usize,
@@ -192,7 +197,8 @@ impl Write for Bounded {
     }
 }
 
-/// Compresses everything `plain` gives behind `head`, or says `FileTooLarge` if head and result exceed `len_max`.
+/// Returns `prefix` followed by the compressed contents of `plain`. Fails with `FileTooLarge` if the total
+/// exceeds `len_max` bytes.
 pub(super) fn compress(
     compression: Compression,
     head: &[u8],
@@ -219,7 +225,7 @@ pub(super) fn compress(
             out
         }
         Codec::Lz4 => {
-            // Java reads independent blocks only.
+            // Kafka's Java client can read only independent blocks.
             let info = lz4_flex::frame::FrameInfo::new()
                 .block_size(lz4_flex::frame::BlockSize::Max64KB)
                 .block_mode(lz4_flex::frame::BlockMode::Independent);

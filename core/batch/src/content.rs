@@ -1,7 +1,9 @@
-//! What a batch is to a transaction: records, or the marker that ends it (KIP-98).
+//! Classifies a batch as data records or as the marker that ends a transaction (KIP-98), and builds such
+//! markers.
 //!
-//! The header says only that a batch is a control batch. Whether it commits or aborts stands in the key of its record:
-//! a version and a type, two big-endian `i16`. Its value has a version and the epoch of the coordinator.
+//! The batch header shows only that a batch is a control batch. The key of its record distinguishes commit from
+//! abort: it holds a version and a type, as two big-endian `i16`. The record's value holds a version and the
+//! coordinator epoch.
 
 use super::{BatchHeader, Builder, Codec, ValidBatch, records};
 use crate::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
@@ -9,21 +11,21 @@ use crate::time::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Kafka's type numbers (`ControlRecordType`).
+/// The control record type of an abort marker, as in Kafka's `ControlRecordType`.
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
-/// How a transaction ends.
+/// The type of the marker that ends a transaction: abort or commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Marker {
-    /// Its records do not count.
+    /// The transaction was aborted, so `read_committed` consumers skip its records.
     Abort,
-    /// Its records count.
+    /// The transaction was committed, so `read_committed` consumers receive its records.
     Commit,
 }
 
 impl Marker {
-    /// The control batch that ends a producer's transaction.
+    /// Builds the control batch that ends a producer's transaction with this marker.
     pub fn batch(
         self,
         (id, epoch): (ProducerId, ProducerEpoch),
@@ -42,22 +44,26 @@ impl Marker {
     }
 }
 
-/// Orders what coordinators say about the transactions of one producer id.
+/// Orders the coordinators' messages about the transactions of one producer id.
 ///
-/// Older clients keep their epoch from one transaction to the next, so the epoch cannot tell a late marker from a new one.
+/// Older clients reuse their producer epoch across transactions, so the epoch cannot distinguish a delayed
+/// marker from a current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionNumber {
-    /// The leader epoch of the coordinator's partition.
+    /// The leader epoch of the transaction coordinator's partition.
     pub coordinator_epoch: LeaderEpoch,
-    /// The number of the transaction. A marker has it in the place of the sequence, which clients do not read there.
+    /// The serial number of the transaction. A marker stores it in the batch's base sequence field, which
+    /// clients ignore in control batches.
     pub number: Sequence,
 }
 
 impl TransactionNumber {
-    /// The number in a marker of an operator, who ends whatever is open.
+    /// The transaction number of a marker that ends whichever transaction is open, such as an operator's abort.
     pub const UNNUMBERED: Sequence = Sequence(-1);
 
-    /// Whether this is of a later coordinator, or of a later transaction. Numbers wrap as sequences do.
+    /// Returns whether `self` belongs to a later coordinator epoch than `earlier`, or to a later transaction in
+    /// the same epoch. Numbers wrap like sequence numbers. Within one epoch, the result is true if either
+    /// number is [`Self::UNNUMBERED`].
     pub fn follows(self, earlier: Self) -> bool {
         if self.coordinator_epoch != earlier.coordinator_epoch {
             return self.coordinator_epoch > earlier.coordinator_epoch;
@@ -67,19 +73,22 @@ impl TransactionNumber {
     }
 }
 
-/// What a batch holds. Its header names the producer.
+/// The kind of content in a batch: data records, a transaction marker or another control record. The batch
+/// header identifies the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Records for consumers.
+    /// Data records, which consumers receive.
     Records,
-    /// The end of its producer's transaction, with the epoch of the coordinator that says so.
+    /// A marker that ends the producer's transaction, with the epoch of the coordinator that wrote the marker.
     Marker(Marker, LeaderEpoch),
-    /// A control batch without a readable marker: one of the quorum, or one that compaction has emptied.
+    /// A control batch without a readable transaction marker: a control batch of the metadata quorum, or a
+    /// marker batch that compaction has emptied.
     OtherControl,
 }
 
 impl Content {
-    /// The content of a whole batch with this header. Only a control batch is read.
+    /// Classifies the complete batch `batch`, whose parsed header is `header`. Reads a record only from a
+    /// control batch.
     pub fn of(header: &BatchHeader, batch: &Bytes) -> Self {
         match header.attributes.is_control() {
             true => marker(batch).unwrap_or(Self::OtherControl),
@@ -88,7 +97,8 @@ impl Content {
     }
 }
 
-/// Later versions of the key keep the type in its place, so the version does not matter.
+/// Parses the transaction marker in a control batch, or returns `None` if there is none. Ignores the key's
+/// version, because later versions keep the type at the same position.
 fn marker(batch: &Bytes) -> Option<Content> {
     let record = records(batch).ok()?.next()?.ok()?;
     let [_, _, high, low] = *record.key?.first_chunk()?;

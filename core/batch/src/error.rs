@@ -1,107 +1,108 @@
-//! The reasons for refusing a batch, with the error code and the text that a client gets.
+//! The reasons for rejecting a record batch, with the error code and message that the client receives.
 
 use super::header::HeaderError;
 use highwater_protocol::ErrorCode;
 
-/// One record's fault (KIP-467).
+/// A validation error in a single record of a batch (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// The record's number within the batch.
+    /// The record's index within the batch.
     pub index: i32,
-    /// What is wrong with it.
+    /// The error message for the client.
     pub message: String,
 }
 
-/// Why a produced batch is refused.
+/// The reason why the broker rejects a produced batch, or cannot read a stored batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchError {
-    /// The partition's bytes hold no whole batch.
+    /// The partition's data does not contain a complete batch.
     Missing,
-    /// The partition's bytes hold more than one batch.
+    /// The partition's data contains more than one batch.
     Several,
-    /// A length field that cannot be.
+    /// The batch's length field has this value, which is too small for a batch header.
     Length(i32),
-    /// A magic that no version of Kafka has.
+    /// The batch has this magic byte, which no version of Kafka uses.
     Magic(i8),
-    /// A message set of the old formats v0 or v1.
+    /// The data is a message set in the old format v0 or v1.
     OldFormat(i8),
-    /// The stated CRC is not that of the bytes.
+    /// The CRC in the batch header does not match the batch's bytes.
     Crc {
-        /// What the header states.
+        /// The CRC in the batch header.
         stated: u32,
     },
-    /// A compression id that is none of Kafka's.
+    /// The batch has this compression codec id, which Kafka does not define.
     UnknownCodec(i16),
-    /// zstd in a request older than version 7 (KIP-110).
+    /// The batch uses zstd, but the Produce request is older than version 7 (KIP-110).
     ZstdTooOld,
-    /// A base offset other than zero: offsets are the broker's to give.
+    /// The batch has this non-zero base offset, although only the broker assigns offsets.
     BaseOffset(i64),
-    /// Larger than `max.message.bytes`.
+    /// The batch is larger than `max.message.bytes`.
     TooLarge {
-        /// The batch's size.
+        /// The size of the rejected batch.
         size_bytes: usize,
-        /// The limit.
+        /// The value of `max.message.bytes`.
         size_bytes_max: usize,
     },
-    /// Larger than a segment.
+    /// The batch is larger than `segment.bytes`.
     LargerThanSegment {
-        /// The batch's size.
+        /// The size of the rejected batch.
         size_bytes: usize,
-        /// The limit.
+        /// The value of `segment.bytes`.
         size_bytes_max: usize,
     },
-    /// Record count and offsets contradict each other.
+    /// The batch's record count is not positive, or does not match its last offset delta.
     Count {
-        /// The count in the header.
+        /// The record count in the batch header.
         count: i32,
-        /// The last offset delta in the header.
+        /// The last offset delta in the batch header.
         last_offset_delta: i32,
     },
-    /// A control batch from a client.
+    /// A client sent a control batch, which only brokers may write.
     Control,
-    /// A transactional batch where none is taken.
+    /// The batch is transactional, but the request has no transactional id.
     Transactional,
-    /// A delete horizon, which only the cleaner may set.
+    /// The batch has a delete horizon, which only the log cleaner may set.
     DeleteHorizon,
-    /// Producer id, epoch and sequence that do not belong together.
+    /// The batch's producer id, producer epoch and base sequence are not a valid combination.
     Sequence {
-        /// The producer's id.
+        /// The producer id in the batch header.
         producer_id: i64,
-        /// The producer's epoch.
+        /// The producer epoch in the batch header.
         producer_epoch: i16,
-        /// The batch's first sequence.
+        /// The sequence number of the batch's first record.
         base_sequence: i32,
     },
-    /// The producer claims the timestamps are the broker's.
+    /// The producer set the timestamp type `LogAppendTime`, which only the broker may set. Reported only for
+    /// topics that use `LogAppendTime`.
     TimestampType,
-    /// The records section does not parse: the record's number and what is wrong.
+    /// The batch's records are malformed.
     Records {
-        /// The record at which reading stopped.
+        /// The index of the record at which parsing failed.
         index: i32,
-        /// What was found.
+        /// A description of the parse error.
         fault: &'static str,
     },
-    /// The compressed bytes are not what the codec makes.
+    /// The batch's records cannot be decompressed with the batch's codec.
     Decompression {
-        /// The codec's name.
+        /// The name of the batch's codec.
         codec: &'static str,
     },
-    /// Decompression gave more than a batch may hold.
+    /// The records decompress to more bytes than a batch may contain (a decompression bomb).
     Bomb {
-        /// The limit.
+        /// The limit on the decompressed size that the batch exceeded.
         decompressed_bytes_max: u64,
     },
-    /// Records without a key on a compacted topic, or other faults of single records.
+    /// Individual records are invalid, for example because they have no key and the topic is compacted.
     InvalidRecords(Vec<RecordError>),
-    /// Records whose timestamps are too far off.
+    /// At least one record has a timestamp that is too far from the broker's clock.
     InvalidTimestamps(Vec<RecordError>),
 }
 
-/// How many single-record faults a refusal lists, so that an answer stays small.
+/// The maximum number of record errors reported for one batch, which keeps the response small.
 pub(crate) const RECORD_ERRORS_MAX: usize = 100;
 
 impl BatchError {
-    /// The code a client sees.
+    /// Returns the Kafka error code that the client receives.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Length(_) | Self::Magic(_) | Self::Crc { .. } => ErrorCode::CorruptMessage,
@@ -125,7 +126,8 @@ impl BatchError {
         }
     }
 
-    /// The single records at fault, for the response's `record_errors` (KIP-467).
+    /// Returns the errors of individual records, for the `record_errors` field of the Produce response
+    /// (KIP-467).
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             Self::InvalidRecords(errors) | Self::InvalidTimestamps(errors) => errors,

@@ -1,42 +1,49 @@
-//! The batches in a Fetch response of another cluster, for a mirror.
+//! Parses the batches in a Fetch response from another cluster, so that a mirror can append them to a local
+//! log.
 
 use crate::ids::{LeaderEpoch, Offset};
 use crate::{BatchHeader, StampedBatch, crc_holds};
 use bytes::Bytes;
 
-/// Every record format begins with an offset and a length, and has its number at the same place.
+/// The position at which a batch's length field ends. Every record format starts with an offset and a length.
 const LENGTH_END: usize = 12;
+/// The position of the magic byte, which is the same in every record format.
 const MAGIC_AT: usize = 16;
 
-/// Offsets need room to grow.
+/// The exclusive upper limit for a source batch's base offset. It leaves headroom so that later offsets cannot
+/// overflow.
 const OFFSET_MAX: i64 = i64::MAX / 2;
 
-/// Why a batch of another cluster cannot be copied.
+/// The reason why a mirror cannot copy a batch from its source cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForeignFault {
-    /// It has this record format, from before Kafka 0.11.
+    /// The batch has this record format (magic byte), which predates Kafka 0.11.
     #[error("it has record format {0}, from before Kafka 0.11")]
     OldFormat(u8),
-    /// It has so many bytes.
+    /// The batch exceeds the size limit. The value is the batch's size in bytes.
     #[error("it has {0} bytes, which is too large to replicate")]
     TooLarge(usize),
-    /// Its checksum does not hold, or its header makes no sense.
+    /// The batch's CRC does not match, or its header is invalid.
     #[error("it is damaged")]
     Damaged,
 }
 
-/// The whole batches at the beginning of a response.
+/// The complete, valid batches at the start of a partition's records in a Fetch response from a mirror's
+/// source.
 #[derive(Debug)]
 pub struct Foreign {
-    /// They have our leader epoch, and share the response's bytes.
+    /// The batches, stamped with the local leader epoch. They share the response's memory.
     pub batches: Vec<StampedBatch>,
-    /// The leader epoch that the last of them had at the source.
+    /// The leader epoch that the last of `batches` had at the source, or `LeaderEpoch::NONE` if there are no
+    /// batches.
     pub last_epoch: LeaderEpoch,
-    /// What is wrong with the batch behind them. One that is only cut off comes with the next fetch.
+    /// The error in the first batch after `batches`, if any. A batch that is merely truncated is not an error:
+    /// the next fetch returns it.
     pub fault: Option<ForeignFault>,
 }
 
-/// Checks headers and checksums as a follower does, and gives each batch `leader_epoch`, which no checksum covers.
+/// Parses the batches in `bytes`, and checks their headers and CRCs as a follower does. Replaces each batch's
+/// leader epoch, which the CRC does not cover, with `leader_epoch`.
 pub fn foreign(bytes: &Bytes, leader_epoch: LeaderEpoch, batch_bytes_max: usize) -> Foreign {
     let mut found = Foreign { batches: Vec::new(), last_epoch: LeaderEpoch::NONE, fault: None };
     let mut rest = bytes.clone();
@@ -53,7 +60,7 @@ pub fn foreign(bytes: &Bytes, leader_epoch: LeaderEpoch, batch_bytes_max: usize)
     }
 }
 
-/// The header of the first batch. `None` if the bytes end before the batch does.
+/// Checks the first batch in `bytes` and returns its header, or `None` if the batch is incomplete.
 fn whole_batch(bytes: &[u8], batch_bytes_max: usize) -> Result<Option<BatchHeader>, ForeignFault> {
     let Some(&[.., a, b, c, d, _, _, _, _, magic]) = bytes.get(..=MAGIC_AT) else { return Ok(None) };
     if magic < 2 {

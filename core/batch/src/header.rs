@@ -1,21 +1,21 @@
-//! The 61 bytes in front of a batch's records.
+//! Parses and encodes the 61-byte header that precedes a batch's records, and computes the batch's CRC.
 
 use super::compression::Codec;
 use super::{CRC_FROM, HEADER_BYTES, LENGTH_OVERHEAD_BYTES, MAGIC};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
-/// Who says when a record happened (KIP-32).
+/// The source of a record's timestamp (KIP-32).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer.
+    /// The producer sets the timestamp.
     #[default]
     CreateTime,
-    /// The broker, at the append.
+    /// The broker sets the timestamp when it appends the batch.
     LogAppendTime,
 }
 
-/// A batch's attribute bits.
+/// The attribute bits of a batch header: the codec, the timestamp type and the flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes(pub i16);
 
@@ -26,12 +26,12 @@ impl Attributes {
     const CONTROL: i16 = 0x20;
     const DELETE_HORIZON: i16 = 0x40;
 
-    /// The codec of the records; the unknown id if it is none of Kafka's.
+    /// Returns the compression codec of the records, or `Err` with the codec id if the id is unknown.
     pub const fn codec(self) -> Result<Codec, i16> {
         Codec::from_id(self.0 & Self::CODEC)
     }
 
-    /// Which clock the timestamps are of.
+    /// Returns whether the producer or the broker set the batch's timestamps.
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime
@@ -45,23 +45,24 @@ impl Attributes {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// Whether the batch is a marker, which consumers skip.
+    /// Whether the batch is a control batch, such as a transaction marker. Consumers skip control batches.
     pub const fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 
-    /// Whether the base timestamp is the time from which tombstones may go (KIP-534).
+    /// Whether the batch's base timestamp is the time from which compaction may remove its tombstones
+    /// (KIP-534).
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
 
-    /// These attributes with another codec.
+    /// Returns these attributes with the codec replaced.
     #[must_use]
     pub(crate) const fn with_codec(self, codec: Codec) -> Self {
         Self((self.0 & !Self::CODEC) | codec.id())
     }
 
-    /// These attributes with another timestamp type.
+    /// Returns these attributes with the timestamp type replaced.
     #[must_use]
     pub(crate) const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
         match timestamp_type {
@@ -70,41 +71,41 @@ impl Attributes {
         }
     }
 
-    /// These attributes with the transactional bit set.
+    /// Returns these attributes with the transactional bit set.
     #[must_use]
     pub const fn transactional(self) -> Self {
         Self(self.0 | Self::TRANSACTIONAL)
     }
 
-    /// These attributes with the control bit set.
+    /// Returns these attributes with the control bit set.
     #[must_use]
     pub const fn control(self) -> Self {
         Self(self.0 | Self::CONTROL)
     }
 
-    /// These attributes with the delete-horizon bit set.
+    /// Returns these attributes with the delete-horizon bit set.
     #[must_use]
     pub(crate) const fn with_delete_horizon(self) -> Self {
         Self(self.0 | Self::DELETE_HORIZON)
     }
 
-    /// These attributes with the delete-horizon bit cleared.
+    /// Returns these attributes with the delete-horizon bit cleared.
     #[must_use]
     pub(crate) const fn without_delete_horizon(self) -> Self {
         Self(self.0 & !Self::DELETE_HORIZON)
     }
 }
 
-/// Why bytes are not the beginning of a v2 batch.
+/// The reason why bytes cannot be parsed as a v2 batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// Fewer bytes than a header has. The bytes may be the beginning of a good one.
+    /// The input is shorter than a header. It may still be the start of a valid header.
     #[error("fewer than {HEADER_BYTES} bytes")]
     Short,
-    /// The length field is smaller than a header.
+    /// The length field has this value, which is too small to cover the header.
     #[error("batch length {0} is less than a batch header's")]
     Length(i32),
-    /// A format that is not served.
+    /// The magic byte has this value, which is not the supported format 2.
     #[error("magic {0} where only {MAGIC} is known")]
     Magic(i8),
 }
@@ -114,32 +115,34 @@ pub enum HeaderError {
 pub struct BatchHeader {
     /// The offset of the first record (before compaction).
     pub base_offset: Offset,
-    /// The bytes after this field, as on the wire; see [`BatchHeader::size_bytes`].
+    /// The number of bytes in the batch after this field, as on the wire. [`BatchHeader::size_bytes`] returns
+    /// the total size.
     pub batch_length: i32,
     /// The epoch of the leader that appended the batch.
     pub leader_epoch: LeaderEpoch,
-    /// CRC-32C of everything from the attributes on.
+    /// The CRC-32C of the batch from the attributes to the end.
     pub crc: u32,
-    /// Codec and flags.
+    /// The compression codec, the timestamp type and the flags.
     pub attributes: Attributes,
-    /// Last offset minus base offset; compaction keeps it when records go.
+    /// The last offset minus the base offset. Compaction preserves this value when it removes records.
     pub last_offset_delta: i32,
-    /// What the records' timestamps are relative to.
+    /// The timestamp to which the records' timestamp deltas are added.
     pub base_timestamp: Timestamp,
-    /// The largest timestamp of the batch.
+    /// The largest record timestamp in the batch.
     pub max_timestamp: Timestamp,
-    /// The idempotent producer, or [`ProducerId::NONE`].
+    /// The id of the idempotent producer that wrote the batch, or [`ProducerId::NONE`].
     pub producer_id: ProducerId,
-    /// The session of the producer.
+    /// The epoch of the producer that wrote the batch.
     pub producer_epoch: ProducerEpoch,
-    /// The sequence of the first record; −1 without a producer id.
+    /// The sequence number of the first record, or −1 if the batch has no producer id.
     pub base_sequence: Sequence,
     /// The number of records in the batch.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the first 61 bytes. Checks length and magic only: see [`crc_holds`] and [`super::validate`].
+    /// Parses a header from the first 61 bytes. Checks only the length and the magic byte; see [`is_crc_valid`]
+    /// and [`super::validate`] for the other checks.
     pub fn parse(bytes: &[u8]) -> Result<Self, HeaderError> {
         let Some(bytes) = bytes.first_chunk::<HEADER_BYTES>() else {
             return Err(HeaderError::Short);
@@ -168,7 +171,7 @@ impl BatchHeader {
         })
     }
 
-    /// The header's bytes, with the CRC as it stands in [`BatchHeader::crc`].
+    /// Encodes the header. Writes [`BatchHeader::crc`] as it is, without recomputing it.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
         out[0..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
@@ -187,7 +190,8 @@ impl BatchHeader {
         out
     }
 
-    /// Sets the CRC to that of this header in front of these records (as stored, compressed or not).
+    /// Recomputes the CRC for this header followed by `records`, which are the record bytes as stored
+    /// (compressed, if the batch has a codec).
     pub fn seal(&mut self, records: &[u8]) {
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         digest.update(&self.encode()[CRC_FROM..]);
@@ -195,22 +199,23 @@ impl BatchHeader {
         self.crc = digest.finalize() as u32;
     }
 
-    /// The size of the whole batch, header included.
+    /// Returns the size of the batch, including the header.
     pub const fn size_bytes(&self) -> usize {
         LENGTH_OVERHEAD_BYTES + self.batch_length as usize
     }
 
-    /// The offset of the last record (before compaction).
+    /// Returns the offset of the last record (before compaction).
     pub const fn last_offset(&self) -> Offset {
         Offset(self.base_offset.0.saturating_add(self.last_offset_delta as i64))
     }
 
-    /// The offset behind the batch.
+    /// Returns the first offset after the batch.
     pub const fn next_offset(&self) -> Offset {
         Offset(self.base_offset.0.saturating_add(self.last_offset_delta as i64 + 1))
     }
 
-    /// The sequence of the last record.
+    /// Returns the sequence number of the last record, or the negative base sequence if the batch has no
+    /// sequence numbers.
     pub const fn last_sequence(&self) -> Sequence {
         if self.base_sequence.0 < 0 {
             self.base_sequence
@@ -225,17 +230,18 @@ impl BatchHeader {
     }
 }
 
-/// CRC-32C (Castagnoli), the checksum of batches.
+/// Computes CRC-32C (Castagnoli), the checksum of record batches.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// Whether a whole batch's bytes have the CRC that its header states. False for bytes too short to say.
+/// Returns whether the CRC in the header of the complete batch `batch` matches its bytes. Returns false if
+/// `batch` is shorter than a header.
 pub fn crc_holds(batch: &[u8]) -> bool {
     batch.len() >= HEADER_BYTES && u32::from_be_bytes(field(batch, 17)) == crc32c(&batch[CRC_FROM..])
 }
 
-/// `N` bytes at `at`. The callers check the bounds first.
+/// Returns the `N` bytes at `position`. Callers must check the bounds first.
 fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("the slice has N bytes by construction")
 }

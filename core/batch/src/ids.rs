@@ -1,4 +1,4 @@
-//! Newtypes for every number that crosses a function boundary, in Kafka's words and widths.
+//! Newtypes for the ids, epochs and offsets that functions exchange, with Kafka's names and integer widths.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +17,11 @@ macro_rules! number {
 }
 
 number! {
-    /// A broker's (and controller's) node id; −1 is Kafka's "no broker".
+    /// The node id of a broker or controller. Kafka uses −1 for "no broker".
     BrokerId(i32)
 }
 number! {
-    /// Changes at every registration of a broker (KIP-380).
+    /// The epoch of a broker's registration, which changes each time the broker registers (KIP-380).
     BrokerEpoch(i64)
 }
 number! {
@@ -29,31 +29,35 @@ number! {
     PartitionIndex(i32)
 }
 number! {
-    /// Rises at every election of a partition; −1 is "unknown".
+    /// A partition's leader epoch, which increases with every leader election. −1 means unknown.
     LeaderEpoch(i32)
 }
 number! {
-    /// Rises at every change of a partition's registration, ISR changes included.
+    /// The version of a partition's metadata, which increases with every change, including ISR changes.
     PartitionEpoch(i32)
 }
 number! {
-    /// A record's position in its partition. Ends are exclusive: a log end offset is the next one to be given.
+    /// A record's position in its partition. End offsets are exclusive: the log end offset is the next offset
+    /// to be assigned.
     Offset(i64)
 }
 number! {
-    /// An idempotent producer's id; −1 is "not idempotent" (KIP-98).
+    /// An idempotent producer's id (KIP-98). −1 means that the producer is not idempotent.
     ProducerId(i64)
 }
 number! {
-    /// Fences older sessions of one producer id; −1 with no id.
+    /// The epoch of a producer id, which fences older producers with the same id. −1 if there is no producer
+    /// id.
     ProducerEpoch(i16)
 }
 number! {
-    /// A record's number within (producer id, epoch, partition); wraps from `i32::MAX` to 0.
+    /// A record's sequence number, counted per producer id, epoch and partition. Wraps from `i32::MAX` to 0.
     Sequence(i32)
 }
 number! {
-    /// Names a waiting reply inside one cell; the shell makes it and knows what it stands for.
+    /// An opaque id that matches a state machine's reply to its pending request. The code that submits the
+    /// request allocates the token and maps it back to the requester. A token is meaningful only within one
+    /// state machine and its host.
     Token(u64)
 }
 
@@ -61,41 +65,41 @@ impl Offset {
     /// The first offset of a new partition.
     pub const ZERO: Self = Self(0);
 
-    /// The offset `n` records further on.
+    /// Returns this offset advanced by `n`.
     pub const fn plus(self, n: i64) -> Self {
         Self(self.0 + n)
     }
 }
 
 impl LeaderEpoch {
-    /// Kafka's "unknown epoch".
+    /// The value (−1) that Kafka uses for an unknown leader epoch.
     pub const NONE: Self = Self(-1);
 
-    /// The epoch of the next election.
+    /// Returns the leader epoch that follows this one.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
 impl ProducerId {
-    /// Kafka's "not idempotent".
+    /// The producer id (−1) of a producer that is not idempotent.
     pub const NONE: Self = Self(-1);
 }
 
 impl Sequence {
-    /// The sequence `n` records further on, wrapping past `i32::MAX` to 0 as Kafka's does.
+    /// Returns this sequence number advanced by `n`. Wraps from `i32::MAX` to 0, as in Kafka.
     pub const fn plus(self, n: i32) -> Self {
         let sum = self.0 as i64 + n as i64;
         Self(if sum > i32::MAX as i64 { (sum - i32::MAX as i64 - 1) as i32 } else { sum as i32 })
     }
 }
 
-/// A topic's identity, which a re-created topic of the same name does not share (KIP-516).
+/// A topic's unique id. A topic that is recreated under the same name gets a new id (KIP-516).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicId(pub [u8; 16]);
 
 impl TopicId {
-    /// All zeroes: "no id".
+    /// The all-zero value, which means that there is no topic id.
     pub const ZERO: Self = Self([0; 16]);
 }
 
@@ -106,7 +110,7 @@ impl std::fmt::Debug for TopicId {
 }
 
 impl std::fmt::Display for TopicId {
-    /// URL-safe base64 without padding, as Kafka prints ids.
+    /// Formats the id as URL-safe base64 without padding, as Kafka does.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let mut text = String::with_capacity(22);
@@ -120,13 +124,13 @@ impl std::fmt::Display for TopicId {
     }
 }
 
-/// The identity of a data directory, drawn when it is made: a disk that was lost and replaced under the same node id
-/// is somebody else (KIP-853, CQ-09).
+/// The random id that a data directory receives when it is created. It distinguishes a replacement disk from
+/// the lost disk that had the same node id (KIP-853, CQ-09).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DirectoryId(pub [u8; 16]);
 
 impl DirectoryId {
-    /// All zeroes: "not known".
+    /// The all-zero value, which means that the directory id is unknown.
     pub const UNKNOWN: Self = Self([0; 16]);
 }
 
@@ -142,12 +146,12 @@ impl std::fmt::Display for DirectoryId {
     }
 }
 
-/// A partition named by its topic's id, never by name alone.
+/// Identifies a partition by topic id and partition index. Unlike a topic name, the id is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicPartition {
-    /// Which topic.
+    /// The id of the partition's topic.
     pub topic_id: TopicId,
-    /// Which of its partitions.
+    /// The partition's index within the topic.
     pub partition: PartitionIndex,
 }
 

@@ -1,12 +1,12 @@
-//! Record batches in Kafka's format 2: how they are checked, built and read.
+//! Validates, builds and reads record batches in Kafka's record format 2.
 //!
-//! [`validate`] checks the batch of a producer once, before any lock is taken, and only the [`ValidBatch`] that it
-//! returns can be appended. The bytes are stored as the producer sent them, unless `compression.type` asks for another
-//! codec: [`stamp`] only puts the leader's offset and epoch in front. [`records`] reads a stored batch, and a
-//! [`Builder`] writes the broker's own.
+//! [`validate`] checks a producer's batch once, before any lock is taken, and only the [`ValidBatch`] that it
+//! returns can be appended. The log stores the bytes as the producer sent them, unless `compression.type`
+//! requires another codec: [`stamp`] only replaces the base offset and the leader epoch. [`records`] reads a
+//! stored batch, and a [`BatchBuilder`] builds the broker's own batches.
 //!
-//! This module does not check what depends on the log, such as offsets and the sequences of producers: see
-//! the replica machine. It refuses the older formats 0 and 1, as Kafka 4 does (KIP-724).
+//! Checks that depend on the log, such as those of offsets and producer sequences, belong to the replica state
+//! machine. Like Kafka 4, this crate rejects the older formats 0 and 1 (KIP-724).
 //!
 //! ```text
 //!  0        8       12      16    17   21    23         27       35       43      51     53     57     61
@@ -16,11 +16,13 @@
 //!  '--- prefix, not under CRC ---' CRC-32C covers everything from the attributes on
 //! ```
 //!
-//! This is the only code that walks over every record, so it is a crate of its own, which the compiler optimises for speed.
-//! [`ids`] and [`time`] are here because batches need them. `highwater-core` offers all of it under its own name.
+//! This is the only code that iterates over every record, so it is a separate crate that the compiler optimises
+//! for speed. [`ids`] and [`time`] live here because batches need them. `highwater-core` re-exports the whole
+//! crate.
 //!
-//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
-//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** Its items are public only so that Highwater's other crates can use them, and
+//! they change without notice. Rustdoc therefore hides them, unless `RUSTDOCFLAGS` contains
+//! `--cfg internal_docs`.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
@@ -54,17 +56,18 @@ pub use replicated::{ReplicatedError, replicated};
 pub use stamp::{StampedBatch, stamp};
 pub use validate::{Recompression, Rules, ValidBatch, validate, validate_borrowing, validate_with};
 
-/// The bytes of a batch before its records.
+/// The size of a batch header, which precedes the records.
 pub const HEADER_BYTES: usize = 61;
 
-/// The bytes in front of the magic: base offset, length, leader epoch. The CRC does not cover them.
+/// The size of the batch fields before the magic byte: base offset, length and leader epoch. The CRC does not
+/// cover these fields.
 pub const PREFIX_BYTES: usize = 16;
 
-/// The bytes that the length field does not count: base offset and the length itself.
+/// The number of bytes that a batch's length field excludes: the base offset and the length field itself.
 pub(crate) const LENGTH_OVERHEAD_BYTES: usize = 12;
 
-/// The only format that is written or served.
+/// The magic byte of record format 2, the only format that the broker writes or serves.
 pub const MAGIC: i8 = 2;
 
-/// Where the bytes that the CRC covers begin.
+/// The position in a batch of the first byte that the CRC covers.
 pub(crate) const CRC_FROM: usize = 21;

@@ -1,32 +1,33 @@
 //! Checks that Kafka's clients can read an LZ4 frame.
 //!
-//! Kafka's Java client reads only frames of independent blocks that have an end mark. A frame without these would stop
-//! every Java consumer that meets it, although other decoders accept it. This check decompresses nothing and compares
-//! no checksums: the decoder does both.
+//! Kafka's Java client reads only frames that consist of independent blocks and have an end mark. Any other
+//! frame would block every Java consumer that reaches it, although other decoders accept it. This check neither
+//! decompresses nor verifies checksums; the decoder does both.
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
 const VERSION: u8 = 0b0100_0000;
 
-/// The bits of the frame's first descriptor byte.
+/// The bit masks of the FLG byte, the first byte of an LZ4 frame descriptor.
 mod flag {
     pub(super) const VERSION: u8 = 0b1100_0000;
     pub(super) const INDEPENDENT: u8 = 0b0010_0000;
     pub(super) const BLOCK_CHECKSUM: u8 = 0b0001_0000;
     pub(super) const CONTENT_SIZE: u8 = 0b0000_1000;
     pub(super) const CONTENT_CHECKSUM: u8 = 0b0000_0100;
-    /// One is reserved, the other says that there is a dictionary, which Java knows nothing of.
+    /// The reserved bit and the dictionary id bit. Kafka's Java client does not support dictionaries.
     pub(super) const UNKNOWN: u8 = 0b0000_0011;
 }
 
-/// A block's length in its head; the highest bit says that it is not compressed.
+/// The mask for the length in a block's header. The remaining, highest bit marks an uncompressed block.
 const LENGTH: u32 = 0x7fff_ffff;
 
-/// Whether `bytes` begin with a whole frame of independent blocks.
+/// Returns whether `bytes` start with a complete LZ4 frame of independent blocks.
 pub(super) fn is_readable(bytes: &[u8]) -> bool {
     walk(bytes).is_some()
 }
 
-/// What lies behind the frame.
+/// Returns the bytes after the first LZ4 frame, or `None` if the frame is incomplete or Kafka's Java client
+/// cannot read it.
 fn walk(bytes: &[u8]) -> Option<&[u8]> {
     let (magic, rest) = bytes.split_first_chunk()?;
     let ([flags, _block_size], mut rest) = rest.split_first_chunk()?;
@@ -56,8 +57,8 @@ mod tests {
     fn frame(info: FrameInfo) -> Vec<u8> {
         let mut encoder = FrameEncoder::with_frame_info(info.block_size(BlockSize::Max64KB), Vec::new());
         let data: Vec<u8> = (0..200_000_u32).flat_map(|n| (n / 3).to_le_bytes()).collect();
-        encoder.write_all(&data).expect("memory takes it");
-        encoder.finish().expect("memory takes it")
+        encoder.write_all(&data).expect("writing to memory succeeds");
+        encoder.finish().expect("writing to memory succeeds")
     }
 
     fn independent() -> FrameInfo {
@@ -75,7 +76,7 @@ mod tests {
             let whole = frame(info);
             assert!(is_readable(&whole));
             for end in 0..whole.len() {
-                assert!(!is_readable(&whole[..end]), "cut at {end} of {}", whole.len());
+                assert!(!is_readable(&whole[..end]), "truncated at {end} of {}", whole.len());
             }
         }
     }

@@ -12,28 +12,28 @@ use bytes::Bytes;
 /// A record header (KIP-82).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its key, UTF-8 by convention. Keys may repeat.
+    /// The header's key, UTF-8 by convention. Several headers of a record may have the same key.
     pub key: Bytes,
-    /// Its value.
+    /// The header's value, or `None` for a null value.
     pub value: Option<Bytes>,
 }
 
 /// One record of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Where it is in its partition.
+    /// The record's offset in its partition.
     pub offset: Offset,
-    /// When it happened, by the batch's timestamp type.
+    /// The record's create time or log append time, depending on the batch's timestamp type.
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The record's key, or `None` for a null key.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone on compacted topics.
+    /// The record's value. On a compacted topic, `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers, in order.
+    /// The record's headers, in order.
     pub headers: Vec<Header>,
 }
 
-/// The records of one batch. Ends behind the first error.
+/// An iterator over the records of one batch. It ends after the first error.
 pub struct Records {
     header: BatchHeader,
     codec: Codec,
@@ -41,6 +41,7 @@ pub struct Records {
     index: i32,
 }
 
+/// The unread part of a batch's records: uncompressed bytes, or a decompressing stream.
 enum Source {
     Plain(Bytes),
     Stream(Box<Stream<'static, Vec<u8>>>),
@@ -55,10 +56,12 @@ impl std::fmt::Debug for Records {
     }
 }
 
-/// The records of a whole batch as stored, its header first. Bytes behind the batch are not looked at.
+/// Returns an iterator over the records of a complete stored batch, which starts with its header. Ignores any
+/// bytes after the batch.
 ///
-/// Keys and values of an uncompressed batch share its bytes. Compressed records come out one at a time, each in
-/// a buffer of its own, never more than 512 MiB in all. The CRC is not checked: see [`super::crc_holds`].
+/// Keys and values of an uncompressed batch share the batch's memory. Compressed records are decompressed one
+/// at a time, each into its own buffer, up to 512 MiB in total. This function does not check the CRC; see
+/// [`super::is_crc_valid`].
 pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     let header = BatchHeader::parse(batch)?;
     if header.size_bytes() > batch.len() {
@@ -77,8 +80,8 @@ pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     Ok(Records { header, codec, source, index: 0 })
 }
 
-/// The size of the window for so many compressed bytes. Zeroing a whole window takes longer than decompressing a small batch.
-/// A window that is too small only has to be filled more often.
+/// Chooses the size of the decompression buffer for `compressed_bytes` of input. Zeroing a full-size buffer
+/// takes longer than decompressing a small batch, whereas a buffer that is too small only needs more refills.
 fn window_bytes(compressed_bytes: usize) -> usize {
     const USUAL_RATIO: usize = 8;
     const WINDOW_BYTES_MIN: usize = 512;
@@ -86,7 +89,7 @@ fn window_bytes(compressed_bytes: usize) -> usize {
 }
 
 impl Records {
-    /// The header of the batch.
+    /// Returns the header of the batch that is being read.
     pub const fn batch(&self) -> &BatchHeader {
         &self.header
     }
@@ -147,7 +150,7 @@ fn parse_record(batch: &BatchHeader, body: &Bytes) -> Result<Record, Fault> {
     let key = nullable(&mut source, body)?;
     let value = nullable(&mut source, body)?;
     let header_count = source.varint()?;
-    // each header has at least two bytes, so a count cannot ask for more room than the record has
+    // Each header takes at least two bytes, so the record's size bounds the count and the allocation below.
     if header_count < 0 || header_count as usize > body.len() / 2 {
         return Err(Fault::Format("a record's header count is impossible"));
     }
@@ -179,7 +182,8 @@ fn nullable(source: &mut Slice<'_>, body: &Bytes) -> Result<Option<Bytes>, Fault
     }
 }
 
-/// The whole batches at the beginning of some bytes, each with its header. One that is cut off at the end is left out.
+/// Iterates over the complete batches at the start of `rest`, and yields each batch's header and bytes. Stops
+/// at a truncated batch or an invalid header.
 pub fn whole_batches(mut rest: Bytes) -> impl Iterator<Item = (BatchHeader, Bytes)> {
     std::iter::from_fn(move || {
         let header = BatchHeader::parse(&rest).ok().filter(|header| header.size_bytes() <= rest.len())?;

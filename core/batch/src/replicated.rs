@@ -1,16 +1,17 @@
-//! Checks that a leader's batches reach a follower's log whole. They are appended exactly as they are.
+//! Checks that the batches which a follower fetched from its leader are intact. The follower appends them
+//! unchanged.
 
 use super::{BatchHeader, HEADER_BYTES, StampedBatch, crc_holds};
 use crate::ids::Offset;
 use bytes::Bytes;
 use std::fmt;
 
-/// Bytes from a leader that are no sequence of whole batches.
+/// The error for data from a leader that is not a sequence of intact batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicatedError {
-    /// The base offset that the batch states, if it states one.
+    /// The base offset in the invalid batch's header, or `None` if the header cannot be parsed.
     pub base_offset: Option<Offset>,
-    /// What is wrong.
+    /// A description of the defect in the batch.
     pub fault: &'static str,
 }
 
@@ -25,10 +26,12 @@ impl fmt::Display for ReplicatedError {
 
 impl std::error::Error for ReplicatedError {}
 
-/// The whole batches at the beginning of `bytes`, which they share. A batch that is cut off at the end is left for the
-/// next fetch; the first one is not, or nothing would ever come of it.
+/// Parses the complete batches at the start of `bytes`, which a follower fetched from its leader. The batches
+/// share the memory of `bytes`. A truncated last batch is left for the next fetch, but a truncated first batch
+/// is an error, because the follower would never make progress.
 ///
-/// Header and CRC only: the leader has validated the records. Whether the batches fit the log is the replica's to say.
+/// Checks only headers and CRCs, because the leader has validated the records. The replica checks whether the
+/// batches continue its log.
 pub fn replicated(bytes: &Bytes) -> Result<Vec<StampedBatch>, ReplicatedError> {
     let mut batches = Vec::new();
     let mut rest = bytes.clone();

@@ -1,49 +1,51 @@
-//! Walks through the records of a batch, plain or compressed, and trusts no length in it.
+//! Scans the records of a batch, compressed or not, and checks every length field before using it.
 //!
-//! The steps over one record are inlined by force. A call for each number costs more than the number.
+//! The per-record functions are `#[inline(always)]`, because a function call would cost more than decoding a
+//! varint.
 
 use super::compression::Decoder;
 use super::varint::{self, VARINT_BYTES_MAX, VARLONG_BYTES_MAX};
 use std::io::Read;
 
-/// Why a walk stopped.
+/// The reason why scanning a batch's records failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The records contradict themselves.
+    /// The records are malformed. The text describes the defect.
     Format(&'static str),
-    /// The codec refused its input.
+    /// The codec could not decompress the records.
     Decompression,
-    /// The stream gave more than allowed.
+    /// The decompressed records exceed the size limit.
     Bomb,
 }
 
-/// Bytes that a walk takes from front to back.
+/// A sequential source of uncompressed record bytes for a scan.
 pub(super) trait ByteSource {
-    /// The next byte.
+    /// Reads the next byte.
     fn byte(&mut self) -> Result<u8, Fault>;
-    /// Passes over `n` bytes.
+    /// Skips `n` bytes.
     fn skip(&mut self, n: u64) -> Result<(), Fault>;
-    /// How many bytes were taken so far.
+    /// Returns the number of bytes consumed so far.
     fn position(&self) -> u64;
-    /// Whether nothing is left.
+    /// Returns whether all bytes have been consumed.
     fn at_end(&mut self) -> Result<bool, Fault>;
-    /// Whether `n` bytes can still be there, as far as that is known without reading.
+    /// Returns false if the source certainly has fewer than `n` bytes left. Does not read, so true is no
+    /// guarantee for a compressed source.
     fn may_hold(&self, n: u64) -> bool;
 
-    /// A 64-bit varint.
+    /// Reads a 64-bit zig-zag varint.
     #[inline(always)]
     fn varlong(&mut self) -> Result<i64, Fault> {
         self.raw_varint(VARLONG_BYTES_MAX).map(varint::unzigzag)
     }
 
-    /// A 32-bit varint.
+    /// Reads a 32-bit zig-zag varint.
     #[inline(always)]
     fn varint(&mut self) -> Result<i32, Fault> {
         let value = varint::unzigzag(self.raw_varint(VARINT_BYTES_MAX)?);
         i32::try_from(value).map_err(|_| Fault::Format("a number has more than 32 bits"))
     }
 
-    /// A varint's bits, before zig-zag is undone.
+    /// Reads a varint of at most `bytes_max` bytes, without zig-zag decoding.
     #[inline(always)]
     fn raw_varint(&mut self, bytes_max: usize) -> Result<u64, Fault> {
         let first = self.byte()?;
@@ -62,7 +64,7 @@ pub(super) trait ByteSource {
     }
 }
 
-/// Plain bytes.
+/// A [`ByteSource`] over uncompressed bytes in memory.
 pub(super) struct Slice<'a> {
     pub(super) bytes: &'a [u8],
     pub(super) at: usize,
@@ -99,15 +101,15 @@ impl ByteSource for Slice<'_> {
     }
 }
 
-/// Bytes that come out of a decoder through a small window.
+/// A [`ByteSource`] that decompresses its input incrementally into a small buffer, the window.
 pub(super) struct Stream<'a, W> {
     decoder: Decoder<'a>,
     window: W,
     at: usize,
     end: usize,
-    /// Decompressed bytes that lie before the window.
+    /// The number of decompressed bytes that precede the current window.
     passed: u64,
-    /// How much more the decoder may give.
+    /// The number of bytes that the decoder may still produce before it exceeds the decompression limit.
     allowed: u64,
 }
 
@@ -116,10 +118,10 @@ impl<'a, W: AsMut<[u8]> + AsRef<[u8]>> Stream<'a, W> {
         Self { decoder, window, at: 0, end: 0, passed: 0, allowed: decompressed_bytes_max }
     }
 
-    /// Refills an empty window; false at the end of the stream.
+    /// Refills the window after it has been consumed. Returns false at the end of the stream.
     #[cold]
     fn fill(&mut self) -> Result<bool, Fault> {
-        debug_assert_eq!(self.at, self.end, "the window is refilled only when all of it was taken");
+        debug_assert_eq!(self.at, self.end, "the window is refilled only after it has been consumed");
         self.passed += self.end as u64;
         (self.at, self.end) = (0, 0);
         let n = loop {
@@ -134,7 +136,8 @@ impl<'a, W: AsMut<[u8]> + AsRef<[u8]>> Stream<'a, W> {
         Ok(n > 0)
     }
 
-    /// The next `n` bytes in a buffer of their own, which grows only as they really come.
+    /// Reads the next `n` bytes into a new buffer. The buffer grows only as data arrives, because `n` is
+    /// untrusted.
     pub(super) fn take(&mut self, n: u64) -> Result<Vec<u8>, Fault> {
         let mut out = Vec::with_capacity(n.min(super::compression::WINDOW_BYTES as u64) as usize);
         while (out.len() as u64) < n {
@@ -187,7 +190,8 @@ impl<W: AsMut<[u8]> + AsRef<[u8]>> ByteSource for Stream<'_, W> {
     }
 }
 
-/// What a walk learns of one record without touching its contents.
+/// The properties of a record that validation needs. A scan obtains them without reading the key, value or
+/// headers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecordShape {
     pub(super) timestamp_delta: i64,
@@ -195,7 +199,8 @@ pub(super) struct RecordShape {
     pub(super) has_key: bool,
 }
 
-/// Passes over one record and checks that each of its lengths fits into the one before.
+/// Skips over one record and returns its summary. Checks that the record fits in the batch and that each field
+/// fits in the record.
 #[inline(always)]
 pub(super) fn pass_record<S: ByteSource>(source: &mut S) -> Result<RecordShape, Fault> {
     let size = source.varint()?;
@@ -206,7 +211,7 @@ pub(super) fn pass_record<S: ByteSource>(source: &mut S) -> Result<RecordShape, 
         return Err(Fault::Format("a record is longer than its batch"));
     }
     let end = source.position() + size;
-    source.byte()?; // the record's attributes: unused
+    source.byte()?; // The record's attributes byte is unused.
     let timestamp_delta = source.varlong()?;
     let offset_delta = source.varint()?;
     let has_key = pass_bytes(source, end)?;
@@ -227,7 +232,7 @@ pub(super) fn pass_record<S: ByteSource>(source: &mut S) -> Result<RecordShape, 
     Ok(RecordShape { timestamp_delta, offset_delta, has_key })
 }
 
-/// Passes over a nullable byte field inside a record that ends at `end`; false if it is null.
+/// Skips a nullable bytes field of a record that ends at position `end`. Returns false if the field is null.
 #[inline(always)]
 fn pass_bytes<S: ByteSource>(source: &mut S, end: u64) -> Result<bool, Fault> {
     match source.varint()? {

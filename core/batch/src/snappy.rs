@@ -1,20 +1,23 @@
-//! Snappy in the two forms that producers send: xerial's framing (Java, sarama) and one plain block (librdkafka).
+//! Snappy in the two forms that producers send: xerial's framing (Java, sarama) and a single raw block
+//! (librdkafka).
 
 use bytes::{Buf, Bytes};
 use std::borrow::BorrowMut;
 use std::io::{self, Read, Write};
 
-/// What Java's `SnappyOutputStream` writes first: a magic, its version and the oldest compatible one.
+/// The magic bytes that start the output of Java's `SnappyOutputStream`.
 const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
+/// The complete xerial header: the magic bytes, the version and the oldest compatible version.
 const XERIAL_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 
-/// The plain bytes of one chunk that we write, as Java's default.
+/// The uncompressed size of each chunk that [`compress`] writes. Equal to the Java library's default.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// A copy element takes three bytes and makes at most 64, so no block grows by more than this.
+/// An upper bound on the ratio of a Snappy block's decompressed size to its compressed size: a three-byte copy
+/// element produces at most 64 bytes.
 const EXPANSION_MAX: usize = 22;
 
-/// Decompresses block by block into one reused buffer, its own or a lent one.
+/// Decompresses Snappy data block by block into one reused buffer, which is either owned or borrowed.
 pub(super) struct Reader<B> {
     rest: Bytes,
     framed: bool,
@@ -23,7 +26,7 @@ pub(super) struct Reader<B> {
 }
 
 impl<B: BorrowMut<Vec<u8>>> Reader<B> {
-    /// Reads `compressed` through `block`, whose contents do not matter.
+    /// Creates a reader for `compressed`. `block` is the buffer to decompress into; its contents are discarded.
     pub(super) fn new(mut compressed: Bytes, mut block: B) -> Self {
         let framed = compressed.len() >= XERIAL_HEADER.len() && compressed.starts_with(XERIAL_MAGIC);
         if framed {
@@ -33,7 +36,7 @@ impl<B: BorrowMut<Vec<u8>>> Reader<B> {
         Self { rest: compressed, framed, block, at: 0 }
     }
 
-    /// Decompresses the next block; false at the end.
+    /// Decompresses the next block into the buffer. Returns false at the end of the input.
     fn fill(&mut self) -> io::Result<bool> {
         if self.rest.is_empty() {
             return Ok(false);
@@ -52,7 +55,7 @@ impl<B: BorrowMut<Vec<u8>>> Reader<B> {
 
     fn split_chunk(&mut self) -> io::Result<Bytes> {
         if self.rest.starts_with(XERIAL_MAGIC) && self.rest.len() >= XERIAL_HEADER.len() {
-            self.rest.advance(XERIAL_HEADER.len()); // streams may be concatenated
+            self.rest.advance(XERIAL_HEADER.len()); // Streams may be concatenated.
         }
         let size = self.rest.try_get_i32().map_err(|_| io::ErrorKind::UnexpectedEof)?;
         let size = usize::try_from(size).map_err(|_| io::ErrorKind::InvalidData)?;
@@ -78,7 +81,7 @@ impl<B: BorrowMut<Vec<u8>>> Read for Reader<B> {
     }
 }
 
-/// Writes `plain` in xerial's framing.
+/// Compresses `plain` into `out` with xerial's framing.
 pub(super) fn compress(plain: &mut impl Read, out: &mut impl Write) -> io::Result<()> {
     out.write_all(XERIAL_HEADER)?;
     let mut encoder = snap::raw::Encoder::new();
@@ -120,6 +123,6 @@ mod tests {
     fn a_lying_size_allocates_nothing() {
         assert!(read(b"\xff\xff\xff\xff\x0f\x00").is_err(), "4 GiB out of six bytes");
         assert!(read(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\x7f\xff\xff\xff\0").is_err(), "a chunk of 2 GiB");
-        assert!(read(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\0\0\0\x05\0").is_err(), "a chunk cut short");
+        assert!(read(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\0\0\0\x05\0").is_err(), "a truncated chunk");
     }
 }

@@ -1,4 +1,4 @@
-//! Puts the leader's offset and epoch in front of a batch without copying its records.
+//! Sets a batch's base offset and leader epoch for an append, without copying its records.
 
 use super::header::TimestampType;
 use super::validate::ValidBatch;
@@ -7,14 +7,15 @@ use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 use bytes::Bytes;
 
-/// A batch as it goes to the log: a head of its own, then bytes shared with the request.
+/// A batch that is ready to append to the log, in two parts: an owned head with the rewritten header bytes, and
+/// the rest, which shares the request's memory.
 ///
-/// The two parts are written by one `writev`, so record bytes are never copied.
+/// One `writev` writes both parts, so the record bytes are never copied.
 #[derive(Clone, Debug)]
 pub struct StampedBatch {
-    /// The batch's header, as the log will hold it.
+    /// The batch's header, as the log will store it.
     pub header: BatchHeader,
-    /// Records or a marker.
+    /// Whether the batch contains data records, a transaction marker or another control record.
     pub content: Content,
     head: [u8; HEADER_BYTES],
     head_len: usize,
@@ -22,7 +23,7 @@ pub struct StampedBatch {
 }
 
 impl StampedBatch {
-    /// A batch that has its offset and epoch already, as a leader's log holds it.
+    /// Wraps a batch from a leader's log, which already has its base offset and leader epoch.
     pub(super) fn stored(header: BatchHeader, bytes: Bytes) -> Self {
         Self {
             header,
@@ -33,33 +34,36 @@ impl StampedBatch {
         }
     }
 
-    /// A batch of another cluster, which keeps its offset and gets our epoch.
+    /// Wraps a batch from a mirror's source cluster. Keeps the batch's offsets and replaces its leader epoch
+    /// with the local `leader_epoch`.
     pub(super) fn with_epoch(header: BatchHeader, bytes: &Bytes, leader_epoch: LeaderEpoch) -> Self {
         let header = BatchHeader { leader_epoch, ..header };
         let (content, rest) = (Content::of(&header, bytes), bytes.slice(PREFIX_BYTES..));
         Self { header, content, head: header.encode(), head_len: PREFIX_BYTES, rest }
     }
 
-    /// What goes first: the 16-byte prefix, or the whole header if the broker had to change it.
+    /// Returns the rewritten first bytes of the batch: the 16-byte prefix, or the entire header if the broker
+    /// changed a field that the CRC covers. Empty for a batch replicated from a leader.
     pub fn head(&self) -> &[u8] {
         &self.head[..self.head_len]
     }
 
-    /// What follows the head.
+    /// Returns the unchanged bytes of the batch that follow [`Self::head`].
     pub fn rest(&self) -> &Bytes {
         &self.rest
     }
 
-    /// The size of head and rest.
+    /// Returns the total size of the batch.
     pub fn size_bytes(&self) -> usize {
         self.head_len + self.rest.len()
     }
 }
 
-/// Gives a batch its offset and epoch, and with `LogAppendTime` its time.
+/// Assigns a batch its base offset and leader epoch, and its timestamp if `log_append_time` is set.
 ///
-/// Offset and epoch lie outside the CRC, so the prefix alone changes. Attributes and max timestamp are under it:
-/// with `log_append_time` the header is written anew and the CRC computed again, over the same shared records.
+/// The CRC does not cover the offset and the epoch, so normally only the 16-byte prefix changes. It does cover
+/// the attributes and the maximum timestamp, so `log_append_time` requires a new header and CRC. The record
+/// bytes stay shared in both cases.
 pub fn stamp(
     batch: &ValidBatch,
     base_offset: Offset,

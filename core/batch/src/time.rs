@@ -1,7 +1,7 @@
-//! Time as the machines see it: an input, never a clock.
+//! Time types for the state machines, which receive the time as an input and never read a clock.
 //!
-//! Two kinds, never mixed: [`Instant`] is monotonic and orders deadlines; [`Timestamp`] is the wall clock
-//! in Kafka's unit and serves record timestamps, retention and expiry only.
+//! The two kinds of time are never mixed. [`Instant`] is monotonic and is used for deadlines. [`Timestamp`] is
+//! wall-clock time in Kafka's unit, and is used only for record timestamps, retention and expiry.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
@@ -11,20 +11,20 @@ use std::time::Duration;
 pub struct Instant(u64);
 
 impl Instant {
-    /// The moment the node started.
+    /// The instant at which the node started.
     pub const ZERO: Self = Self(0);
 
-    /// The instant `nanos` nanoseconds after the node started.
+    /// Returns the instant `nanos` nanoseconds after the node started.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the node started.
+    /// Returns the nanoseconds from the node's start to this instant.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// The time from `earlier` to `self`; zero if `earlier` is later.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -33,7 +33,7 @@ impl Instant {
 impl Add<Duration> for Instant {
     type Output = Self;
 
-    /// Saturates: a time-out of "for ever" stays for ever.
+    /// Adds a duration with saturation, so that an infinite timeout does not overflow.
     fn add(self, by: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
     }
@@ -47,14 +47,17 @@ impl Sub<Duration> for Instant {
     }
 }
 
-/// The earliest deadline that an owner has armed at its host.
+/// Tracks the earliest deadline for which a state machine has requested a timer from its host, the code that
+/// owns the clock.
 ///
-/// Hosts cancel nothing. So an owner arms a deadline only if it is earlier than this one, and finds a later one when this one fires.
+/// Hosts cannot cancel timers. So the machine requests a timer only for a deadline earlier than the tracked
+/// one, and recomputes its next deadline when the tracked one fires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Alarm(Option<Instant>);
 
 impl Alarm {
-    /// Takes the owner's next deadline. Returns it if the host has to arm it.
+    /// Records the machine's `next` deadline. Returns the deadline if the host must start a timer for it, or
+    /// `None` if there is no deadline or an armed timer fires no later.
     #[must_use]
     pub fn arm(&mut self, next: Option<Instant>) -> Option<Instant> {
         let next = next.filter(|next| self.0.is_none_or(|armed| *next < armed))?;
@@ -62,53 +65,54 @@ impl Alarm {
         Some(next)
     }
 
-    /// The host has fired the deadline `at`. A later one stays armed.
+    /// Records that the host's timer for `deadline` has fired. A later tracked deadline stays armed.
     pub fn fired(&mut self, at: Instant) {
         self.0.take_if(|armed| *armed <= at);
     }
 }
 
-/// Wall-clock time in milliseconds since 1970-01-01T00:00:00Z, as in Kafka's records. −1 is Kafka's "none".
+/// Wall-clock time in milliseconds since 1970-01-01T00:00:00Z, as in Kafka's records. −1 means no timestamp.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// Kafka's "no timestamp".
+    /// The value (−1) that Kafka uses for a missing timestamp.
     pub const NONE: Self = Self(-1);
 
-    /// `self` moved by `ms` milliseconds into the past, saturating.
+    /// Returns the timestamp `ms` milliseconds earlier, saturating on overflow.
     pub const fn minus_ms(self, ms: i64) -> Self {
         Self(self.0.saturating_sub(ms))
     }
 
-    /// Milliseconds from `earlier` to `self`; negative if the clock went back.
+    /// Returns the milliseconds from `earlier` to `self`. The result is negative if the clock was set back.
     pub const fn ms_since(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Both clocks of a node at one moment, handed to every machine with every input.
+/// A reading of a node's monotonic clock and wall clock at the same moment. State machines receive it with
+/// every input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// For deadlines.
+    /// The monotonic time, for deadlines.
     pub mono: Instant,
-    /// For record timestamps, retention and expiry; may jump.
+    /// The wall-clock time, for record timestamps, retention and expiry. It may jump in either direction.
     pub wall: Timestamp,
 }
 
-/// A duration in milliseconds, and `i64::MAX` at most.
+/// Converts a duration to milliseconds, saturating at `i64::MAX`.
 pub fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The same for a field of a message that has 32 bits.
+/// Converts a duration to milliseconds for a 32-bit message field, saturating at `i32::MAX`.
 pub fn millis_i32(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// The milliseconds of such a field as a duration. A negative number is no time.
+/// Converts the milliseconds in a 32-bit message field to a duration. A negative value becomes zero.
 pub fn from_millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

@@ -1,7 +1,8 @@
-//! The checks of a produced batch, all of them before any lock is taken.
+//! Validates a produced batch. All checks run before any lock is taken.
 //!
-//! Their order and results are those of Kafka's `ProduceRequest.validateRecords`, `UnifiedLog` and `LogValidator`.
-//! What Kafka trusts, such as the lengths of records and the output of a codec, is checked as well.
+//! The order and results of the checks match Kafka's `ProduceRequest.validateRecords`, `UnifiedLog` and
+//! `LogValidator`. This module also checks data that Kafka trusts, such as record lengths and the output of a
+//! codec.
 
 use super::compression::{self, Codec, Compression, DECOMPRESSED_BYTES_MAX, Decoder, Scratch};
 use super::error::{BatchError, RECORD_ERRORS_MAX, RecordError};
@@ -13,45 +14,48 @@ use crate::time::Timestamp;
 use bytes::Bytes;
 use std::io::{ErrorKind, Read};
 
-/// Whether the broker compresses anew (`compression.type`).
+/// Whether the broker recompresses produced batches (`compression.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Recompression {
-    /// `producer`: what was sent is kept.
+    /// Stores batches with the producer's codec (`compression.type=producer`).
     #[default]
     Keep,
-    /// Batches in another codec are compressed anew with this one.
+    /// Recompresses batches that use a different codec with this codec and level.
     To(Compression),
 }
 
-/// What a topic and a request demand of a batch.
+/// The limits and settings against which a produced batch is validated. They derive from the topic's
+/// configuration and the request.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// The wall clock, for the two timestamp limits.
+    /// The current wall-clock time, against which record timestamps are checked.
     pub now: Timestamp,
-    /// `max.message.bytes`.
+    /// The maximum size of a batch (`max.message.bytes`).
     pub batch_bytes_max: usize,
-    /// `segment.bytes`: a batch never spans segments.
+    /// The segment size (`segment.bytes`). It limits the batch size, because a batch never spans segments.
     pub segment_bytes_max: usize,
-    /// What a compressed batch may become; never more than 512 MiB.
+    /// The maximum decompressed size of a batch's records. Values above 512 MiB count as 512 MiB.
     pub decompressed_bytes_max: u64,
-    /// Whether `cleanup.policy` has `compact`, so that each record needs a key.
+    /// Whether `cleanup.policy` includes `compact`, in which case every record needs a key.
     pub is_compacted: bool,
-    /// `message.timestamp.type`.
+    /// The topic's timestamp type (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms` (KIP-937).
+    /// The maximum time by which a record's timestamp may precede `now` (`message.timestamp.before.max.ms`,
+    /// KIP-937).
     pub timestamp_before_ms_max: i64,
-    /// `message.timestamp.after.max.ms` (KIP-937).
+    /// The maximum time by which a record's timestamp may exceed `now` (`message.timestamp.after.max.ms`,
+    /// KIP-937).
     pub timestamp_after_ms_max: i64,
-    /// `compression.type` and its level.
+    /// Whether to recompress batches, and with which codec and level (`compression.type`).
     pub recompression: Recompression,
-    /// Whether the request's version knows zstd: produce 7 and above (KIP-110).
+    /// Whether the request's version supports zstd: Produce version 7 and later (KIP-110).
     pub takes_zstd: bool,
-    /// Whether a transactional batch is taken here.
+    /// Whether transactional batches are accepted.
     pub takes_transactional: bool,
 }
 
 impl Default for Rules {
-    /// Kafka's defaults for a topic.
+    /// Returns Kafka's default topic settings.
     fn default() -> Self {
         Self {
             now: Timestamp(0),
@@ -69,7 +73,8 @@ impl Default for Rules {
     }
 }
 
-/// A batch that may be appended: every count, length and sum in it was checked.
+/// A batch that may be appended to a log: its counts, lengths and CRC have been validated, or the broker built
+/// it.
 #[derive(Clone, Debug)]
 pub struct ValidBatch {
     header: BatchHeader,
@@ -78,44 +83,50 @@ pub struct ValidBatch {
 }
 
 impl ValidBatch {
-    /// A batch that the broker itself has built.
+    /// Wraps a batch that the broker built or recompressed itself, without validating it.
     pub(super) fn built(header: BatchHeader, bytes: Bytes) -> Self {
         debug_assert_eq!(header.size_bytes(), bytes.len());
         Self { header, bytes, is_header_as_sent: true }
     }
 
-    /// The header as it will be stored, but for base offset and leader epoch; see [`super::stamp`].
+    /// Returns the header as the log will store it, except for the fields that [`super::stamp`] sets, such as
+    /// the base offset and leader epoch.
     pub const fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// The whole batch, shared with the request it came in.
+    /// Returns the bytes of the entire batch. A produced batch shares them with its request, unless it was
+    /// recompressed.
     pub const fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The size of the batch in the log.
+    /// Returns the size that the batch will have in the log.
     pub const fn size_bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether the header in [`ValidBatch::bytes`] needs no change under the CRC.
+    /// Whether the CRC-covered header fields in [`ValidBatch::bytes`] can be stored as they are. False if
+    /// validation corrected the timestamp type or the maximum timestamp.
     pub(super) const fn is_header_as_sent(&self) -> bool {
         self.is_header_as_sent
     }
 }
 
-/// Checks a produce request's bytes for one partition. Pure; shares the bytes, copies none.
+/// Validates the records that a Produce request contains for one partition. Has no side effects, and copies the
+/// bytes only to recompress them.
 pub fn validate(bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
     validate_with(&mut Scratch::new(), bytes, rules)
 }
 
-/// [`validate`] with memory kept from batch to batch, for callers that see many compressed ones.
+/// Like [`validate`], but reuses the decompression buffers in `scratch`. For callers that validate many
+/// compressed batches.
 pub fn validate_with(scratch: &mut Scratch, bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
     validate_borrowing(move || scratch, bytes, rules)
 }
 
-/// [`validate_with`] for callers that share such memory: it is asked for only if the batch is compressed.
+/// Like [`validate_with`], but calls `borrow` for the decompression buffers only if the batch is compressed.
+/// For callers that share these buffers.
 pub fn validate_borrowing<'a>(
     borrow: impl FnOnce() -> &'a mut Scratch,
     bytes: Bytes,
@@ -145,11 +156,12 @@ pub fn validate_borrowing<'a>(
     Ok(batch)
 }
 
-/// Everything that the first 61 bytes and the CRC tell.
+/// Parses the batch header, and runs all checks that need only the header and the CRC.
 fn check_header(bytes: &Bytes, rules: &Rules) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(bytes)?;
     match header.size_bytes() {
-        // Of a batch that is too large the rest may have been dropped on its way in.
+        // The connection may have discarded everything after the header of an oversized batch while receiving
+        // it.
         size if size > rules.batch_bytes_max && bytes.len() == HEADER_BYTES => {
             return Err(too_large(size, rules));
         }
@@ -177,7 +189,7 @@ fn check_header(bytes: &Bytes, rules: &Rules) -> Result<BatchHeader, BatchError>
     Ok(header)
 }
 
-/// What a client may say of itself in attributes and producer fields.
+/// Checks that the batch's attributes and producer fields have values that a client may set.
 fn check_flags(header: &BatchHeader, rules: &Rules) -> Result<(), BatchError> {
     let attributes = header.attributes;
     if attributes.is_control() {
@@ -186,7 +198,7 @@ fn check_flags(header: &BatchHeader, rules: &Rules) -> Result<(), BatchError> {
     if attributes.has_delete_horizon() {
         return Err(BatchError::DeleteHorizon);
     }
-    // Where the time is the client's, the claim is dropped, as Kafka does.
+    // On a `CreateTime` topic, a batch's `LogAppendTime` flag is cleared instead of rejected, as in Kafka.
     let are_both_brokers = rules.timestamp_type == TimestampType::LogAppendTime;
     if are_both_brokers && attributes.timestamp_type() == TimestampType::LogAppendTime {
         return Err(BatchError::TimestampType);
@@ -210,7 +222,8 @@ fn check_flags(header: &BatchHeader, rules: &Rules) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Walks the records and gives their largest timestamp. Compressed ones come with a scratch, and pass through its window.
+/// Validates every record and returns the largest timestamp. `scratch` is `Some` exactly if the records are
+/// compressed, and provides the decompression buffers.
 fn check_records(
     scratch: Option<&mut Scratch>,
     codec: Codec,
@@ -238,7 +251,7 @@ fn check_records(
     Ok(check.max_timestamp)
 }
 
-/// One walk over a batch's records.
+/// The state of one validation pass over a batch's records.
 struct RecordCheck<'a> {
     header: &'a BatchHeader,
     rules: &'a Rules,
@@ -281,8 +294,8 @@ impl RecordCheck<'_> {
     }
 }
 
-/// The faults of single records, one of each. A wrong timestamp decides the code of all, wherever it is (as Kafka's
-/// `processRecordErrors`).
+/// Collects the errors of individual records, at most one per record. If any record has an invalid timestamp,
+/// the batch fails with `INVALID_TIMESTAMP`, as in Kafka's `processRecordErrors`.
 #[derive(Default)]
 struct RecordErrors {
     errors: Vec<RecordError>,
@@ -308,9 +321,10 @@ impl RecordErrors {
     }
 }
 
-/// Keeps the batch as sent, but for a timestamp type or a max timestamp that do not hold.
+/// Accepts a batch without recompressing it. Corrects the timestamp type and the maximum timestamp in the
+/// header if they are wrong.
 ///
-/// With `LogAppendTime` both are set when the batch is stamped.
+/// For a `LogAppendTime` topic, [`super::stamp`] later overwrites both fields.
 fn settle(header: BatchHeader, bytes: Bytes, max_timestamp: Timestamp) -> ValidBatch {
     let attributes = header.attributes.with_timestamp_type(TimestampType::CreateTime);
     let mut settled = BatchHeader { attributes, max_timestamp, ..header };
@@ -321,7 +335,7 @@ fn settle(header: BatchHeader, bytes: Bytes, max_timestamp: Timestamp) -> ValidB
     ValidBatch { header: settled, bytes, is_header_as_sent }
 }
 
-/// Writes the same records with the topic's codec.
+/// Recompresses the batch's records from `codec` to the topic's codec `target`.
 fn recompress(
     header: BatchHeader,
     codec: Codec,

@@ -1,16 +1,16 @@
-//! Kafka's zig-zag varints, as records hold them.
+//! Kafka's zig-zag varints, as used in records.
 
-/// A 32-bit varint has at most five bytes.
+/// The maximum encoded size of a 32-bit varint.
 pub(crate) const VARINT_BYTES_MAX: usize = 5;
-/// A 64-bit varint has at most ten bytes.
+/// The maximum encoded size of a 64-bit varint.
 pub(crate) const VARLONG_BYTES_MAX: usize = 10;
 
-/// Undoes zig-zag.
+/// Decodes a zig-zag encoded value into a signed integer.
 pub(crate) const fn unzigzag(raw: u64) -> i64 {
     ((raw >> 1) as i64) ^ -((raw & 1) as i64)
 }
 
-/// Appends a varint; 32-bit values give the same bytes as Kafka's `writeVarint`.
+/// Appends `value` as a zig-zag varint. For 32-bit values the bytes equal those of Kafka's `writeVarint`.
 pub(crate) fn put(out: &mut Vec<u8>, value: i64) {
     let mut raw = ((value << 1) ^ (value >> 63)) as u64;
     while raw >= 0x80 {
@@ -20,7 +20,7 @@ pub(crate) fn put(out: &mut Vec<u8>, value: i64) {
     out.push(raw as u8);
 }
 
-/// How many bytes [`put`] writes.
+/// Returns the number of bytes that [`put`] writes for `value`.
 pub const fn size(value: i64) -> usize {
     let raw = ((value << 1) ^ (value >> 63)) as u64;
     let bits = 64 - (raw | 1).leading_zeros() as usize;

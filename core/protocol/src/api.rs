@@ -1,4 +1,5 @@
-//! The APIs: what is declared, what is advertised, and the enums of all requests and responses that are served.
+//! The table of Kafka APIs with their declared and advertised versions, and the enums of all requests and
+//! responses that the broker serves.
 
 use bytes::Bytes;
 
@@ -13,20 +14,21 @@ use crate::schema::{Type, VersionRange};
 use crate::writer::EncodeError;
 use crate::{ApiKey, ErrorCode};
 
-/// One API.
+/// The description of one Kafka API: its key, its versions and the schemas of its messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
-    /// Its key.
+    /// The API key.
     pub key: ApiKey,
-    /// The versions that are declared, and served if it is advertised.
+    /// The versions that the message declarations cover. The broker serves all of them if it advertises the
+    /// API.
     pub versions: VersionRange,
-    /// The versions with compact lengths and tagged fields.
+    /// The flexible versions, which use compact lengths and tagged fields.
     pub flexible: VersionRange,
-    /// The versions that clients are told of; none for an API that is not served.
+    /// The versions that ApiVersions responses advertise, or `None` if the broker does not serve the API.
     pub advertised: Option<VersionRange>,
-    /// The request as data.
+    /// The schema of the request.
     pub request: Type,
-    /// The response as data.
+    /// The schema of the response.
     pub response: Type,
 }
 
@@ -46,23 +48,25 @@ impl Api {
         let mut api = Self::declared::<R>();
         let mut advertised = api.versions;
         if let ApiKey::Produce = api.key {
-            // librdkafka before 2.4 looks for the versions that brought each compression, though Kafka 4 and
-            // this broker refuse to serve them (KIP-896, KAFKA-18659)
+            // librdkafka before 2.4 enables a compression codec only if the Produce version that introduced it
+            // is advertised. Like Kafka 4, this broker advertises those versions but does not serve them
+            // (KIP-896, KAFKA-18659).
             advertised.min = 0;
         }
         api.advertised = Some(advertised);
         api
     }
 
-    /// The API of a key, if it is declared.
+    /// Looks up the API with this key. Returns `None` if the API is not declared.
     pub fn of(key: ApiKey) -> Option<&'static Self> {
         API_TABLE.iter().find(|api| api.key == key)
     }
 }
 
-/// Hands the list of all APIs to the macro `$callback`: those that are served, with what their request's body is
-/// read as, and those that are only declared until the part of the broker that serves them exists. Some are served
-/// only to be refused in their own fields, which tell a client more than a closed connection.
+/// Invokes the macro `$callback` with the list of all APIs, in two sections. `served` lists the APIs that the
+/// broker serves, each with the type into which its request body is decoded. `declared` lists the APIs whose
+/// messages are declared but not served yet. Some APIs are served only to return an error in their response,
+/// which is more informative for a client than a closed connection.
 #[macro_export]
 macro_rules! for_each_api {
     ($callback:ident) => {
@@ -149,18 +153,19 @@ macro_rules! apis {
         served { $($name:ident($request:ident -> $body:ident, $response:ident),)* }
         declared { $($other:ident($other_request:ident, $other_response:ident),)* }
     ) => {
-        /// Every API that is declared, in the order of their keys within what is served and what is not.
+        /// All declared APIs in the order of `for_each_api!`: first the served APIs, then the others.
         pub const API_TABLE: &[Api] =
             &[$(Api::served::<$request>(),)* $(Api::declared::<$other_request>(),)*];
 
-        /// The body of a request that is served. Produce and Fetch are views, so that records are not copied.
+        /// The decoded body of a request to any served API. Produce and Fetch use views of the frame, so that
+        /// records are not copied.
         #[derive(Clone, Debug, PartialEq)]
         pub enum RequestBody {
             $($name($body),)*
         }
 
         impl RequestBody {
-            /// Reads the body of a request. Bytes after it are left in the reader.
+            /// Decodes the body of a request to the API `key`. Trailing bytes stay in the reader.
             pub fn decode(r: &mut Reader<'_>, key: ApiKey, version: i16) -> Result<Self, RequestError> {
                 match key {
                     $(ApiKey::$name => Ok(Self::$name($body::decode(r, version)?)),)*
@@ -168,7 +173,7 @@ macro_rules! apis {
                 }
             }
 
-            /// The API that is called.
+            /// Returns the API key of the request.
             pub fn key(&self) -> ApiKey {
                 match self {
                     $(Self::$name(_) => ApiKey::$name,)*
@@ -182,29 +187,30 @@ macro_rules! apis {
             }
         })*
 
-        /// The body of a response that is served.
+        /// The body of a response of any served API.
         #[derive(Clone, Debug, PartialEq)]
         pub enum ResponseBody {
             $($name($response),)*
         }
 
         impl ResponseBody {
-            /// The API that was called.
+            /// Returns the API key of the response.
             pub fn key(&self) -> ApiKey {
                 match self {
                     $(Self::$name(_) => ApiKey::$name,)*
                 }
             }
 
-            /// A whole response frame, its length first.
+            /// Encodes the complete response frame, including its length prefix.
             pub fn frame(&self, header: ResponseHeader) -> Result<Bytes, EncodeError> {
-                assert_eq!(self.key(), header.key, "a response answers a request of its own API");
+                assert_eq!(self.key(), header.key, "the response and its header must have the same API key");
                 match self {
                     $(Self::$name(body) => header.frame(body),)*
                 }
             }
 
-            /// Tells the client for how long its requests are held back (KIP-219).
+            /// Sets the response's `throttle_time_ms`, which tells the client how long it is throttled
+            /// (KIP-219).
             pub fn throttle(&mut self, throttle_time_ms: i32) {
                 match self {
                     $(Self::$name(body) => Message::set_throttle_time_ms(body, throttle_time_ms),)*
@@ -222,19 +228,20 @@ macro_rules! apis {
 
 crate::for_each_api!(apis);
 
-/// A request that is served.
+/// A decoded request to an API that the broker serves.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IncomingRequest {
-    /// Its header.
+    /// The request header.
     pub header: RequestHeader,
-    /// Its body.
+    /// The request body.
     pub body: RequestBody,
-    /// Bytes after the body: tolerated, as Kafka does, and worth a line at debug level.
+    /// The number of unread bytes after the body. Like Kafka, the broker tolerates them; they merit only a
+    /// debug log message.
     pub left_over: usize,
 }
 
 impl IncomingRequest {
-    /// Reads a request from a frame without its length.
+    /// Decodes a request from a frame whose length prefix has been removed.
     pub fn decode(frame: &Bytes) -> Result<Self, RequestError> {
         let mut r = Reader::new(frame);
         let header = RequestHeader::decode(&mut r)?;
@@ -243,14 +250,14 @@ impl IncomingRequest {
     }
 }
 
-/// The features that a broker tells of (KIP-584).
+/// The supported and finalized features that a broker reports in ApiVersions responses (KIP-584).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Features {
-    /// What the broker could do.
+    /// The features and level ranges that this broker supports.
     pub supported: Vec<SupportedFeatureKey>,
-    /// The metadata offset of the levels below; −1 for none.
+    /// The metadata offset at which `finalized` was read, or −1 if there is none.
     pub finalized_epoch: i64,
-    /// What the cluster has agreed on.
+    /// The feature levels that are finalized for the cluster.
     pub finalized: Vec<FinalizedFeatureKey>,
 }
 
@@ -260,9 +267,9 @@ impl Default for Features {
     }
 }
 
-/// The answer to ApiVersions in `version`.
+/// Builds the response to an ApiVersions request of `version`.
 pub fn api_versions_response(version: i16, features: &Features) -> ApiVersionsResponse {
-    // clients of older versions fail on a feature that begins at 0 (KAFKA-17492)
+    // Clients before version 4 fail on a feature whose minimum level is 0 (KAFKA-17492).
     let readable = |feature: &&SupportedFeatureKey| version >= 4 || feature.min_version > 0;
     ApiVersionsResponse {
         api_keys: advertised(),
@@ -273,7 +280,8 @@ pub fn api_versions_response(version: i16, features: &Features) -> ApiVersionsRe
     }
 }
 
-/// The frame that answers a version of ApiVersions that is not served: version 0 with all that is (KIP-511).
+/// Builds the response frame for an ApiVersions request of an unsupported version: a version 0 response with
+/// `UNSUPPORTED_VERSION` and all advertised APIs (KIP-511).
 pub fn api_versions_unsupported(correlation_id: i32) -> Bytes {
     let body = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
@@ -281,7 +289,7 @@ pub fn api_versions_unsupported(correlation_id: i32) -> Bytes {
         ..Default::default()
     };
     let header = ResponseHeader { key: ApiKey::ApiVersions, version: 0, correlation_id };
-    header.frame(&body).expect("no field of it can be too long")
+    header.frame(&body).expect("no field of this response can be too long")
 }
 
 fn advertised() -> Vec<ApiVersion> {

@@ -1,8 +1,9 @@
-//! The names of Kafka's APIs.
+//! The names and numeric keys of Kafka's APIs.
 
 macro_rules! api_keys {
     ($($name:ident = $code:literal,)*) => {
-        /// An API by Kafka's name and number. Having a number here says nothing of being served; see [`crate::API_TABLE`].
+        /// The key of a Kafka API. The enum includes APIs that this broker does not serve; see
+        /// [`crate::API_TABLE`] for those it serves.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -10,10 +11,10 @@ macro_rules! api_keys {
         }
 
         impl ApiKey {
-            /// Every API that Kafka has.
+            /// All of Kafka's API keys.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The API of a number.
+            /// Returns the API key with this number, or `None` if the number is unknown.
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$name),)*
@@ -21,7 +22,7 @@ macro_rules! api_keys {
                 }
             }
 
-            /// Kafka's name, such as `JoinGroup`.
+            /// Returns Kafka's name for the API, such as `JoinGroup`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)*
@@ -124,7 +125,7 @@ api_keys! {
 }
 
 impl ApiKey {
-    /// The number on the wire.
+    /// Returns the number that identifies the API on the wire.
     pub const fn code(self) -> i16 {
         self as i16
     }

@@ -1,6 +1,8 @@
-//! Fetch without copies: a view of the request in its frame, and a writer of the response as a list of pieces.
+//! Zero-copy Fetch: a view of the request in its frame, and a writer that produces the response as a list of
+//! parts.
 //!
-//! The order of fields is that of [`FetchRequest`] and [`FetchResponse`]; a test holds these against the declarations.
+//! The field order follows [`FetchRequest`] and [`FetchResponse`]. A test compares this module with those
+//! declarations.
 
 use bytes::Bytes;
 
@@ -17,34 +19,36 @@ use crate::text::Text;
 use crate::topics::{InTopic, Partitions, TopicRef, TopicsAt, TopicsWriter};
 use crate::writer::{EncodeError, Writer};
 
-/// A Fetch request that stays in its frame; nothing is allocated.
+/// A decoded Fetch request that reads its topics and partitions directly from the frame, without allocating.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchView {
     frame: Bytes,
     topics: TopicsAt,
     forgotten: Option<TopicsAt>,
-    /// The cluster that the sender believes to speak with.
+    /// The id of the cluster that the sender expects to reach, if it sent one.
     pub cluster_id: Option<Text>,
-    /// The follower that asks, with its broker epoch; −1 for a consumer.
+    /// The id and broker epoch of the fetching follower. The id is −1 for a consumer.
     pub replica: ReplicaState,
-    /// How long to wait for `min_bytes`.
+    /// The maximum time to wait for `min_bytes`.
     pub max_wait_ms: i32,
-    /// How many bytes to wait for.
+    /// The number of bytes to wait for before responding.
     pub min_bytes: i32,
-    /// How many bytes to answer with at most; the first batch comes whole all the same (KIP-74).
+    /// The maximum number of bytes to return. The first batch is returned in full even if it is larger
+    /// (KIP-74).
     pub max_bytes: i32,
-    /// 0 reads all that is committed to the log, 1 only what no open or aborted transaction wrote.
+    /// 0 for `read_uncommitted`, which reads up to the high watermark. 1 for `read_committed`, which excludes
+    /// open and aborted transactions.
     pub isolation_level: i8,
-    /// The fetch session, 0 for none (KIP-227).
+    /// The id of the fetch session, or 0 for none (KIP-227).
     pub session_id: i32,
-    /// 0 to begin a session, −1 to go without one or end it.
+    /// The epoch of the fetch session. 0 creates a session, and −1 closes the session or fetches without one.
     pub session_epoch: i32,
-    /// Where the client is (KIP-392).
+    /// The client's rack (KIP-392).
     pub rack_id: Text,
 }
 
 impl FetchView {
-    /// Reads and checks a request of `version`.
+    /// Decodes a Fetch request of `version`, and checks that it is well formed.
     pub fn decode(r: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         if !FetchRequest::VERSIONS.contains(version) {
             return Err(DecodeError::UnsupportedVersion);
@@ -89,25 +93,26 @@ impl FetchView {
         })
     }
 
-    /// How many topics the request names, the ones without partitions included.
+    /// Returns the number of topics in the request, including topics without partitions.
     pub fn topic_count(&self) -> usize {
         self.topics.count
     }
 
-    /// The partitions to read, in the request's order.
+    /// Iterates over the partitions to fetch, in request order.
     pub fn partitions(&self) -> Partitions<'_, FetchPartition> {
         self.topics.walk(&self.frame)
     }
 
-    /// The partitions to drop from the session.
+    /// Iterates over the partitions to remove from the fetch session.
     pub fn forgotten(&self) -> impl Iterator<Item = InTopic<'_, i32>> {
         self.forgotten.iter().flat_map(|topics| topics.walk(&self.frame))
     }
 }
 
-/// A part of a response: bytes, or something that stands for bytes, such as a region of a file.
+/// A contiguous part of an encoded response: bytes in memory, or a reference to bytes elsewhere, such as a file
+/// region.
 pub trait Piece: From<Bytes> {
-    /// How many bytes it stands for.
+    /// Returns the number of bytes that this part contributes to the response.
     fn size(&self) -> usize;
 }
 
@@ -117,19 +122,21 @@ impl Piece for Bytes {
     }
 }
 
-/// Writes a Fetch response as a list of pieces: records are passed through as they are, all else is one buffer.
+/// Encodes a Fetch response as a list of [`ResponsePart`]s. Records are passed through without copying, and all
+/// other fields share one buffer.
 #[derive(Debug)]
 pub struct FetchResponseWriter<P> {
     writer: Writer,
     format: Format,
     topics: TopicsWriter,
-    /// The records, each with its place in the writer.
+    /// The parts that contain records, each with the position in `writer` at which it is inserted.
     records: Vec<(usize, P)>,
     records_size: usize,
 }
 
 impl<P: Piece> FetchResponseWriter<P> {
-    /// Begins a response with `topics` topics. `error_code` and `session_id` are those of the fetch session.
+    /// Starts a response that will contain `topics` topics. `error_code` and `session_id` refer to the fetch
+    /// session.
     pub fn new(
         header: ResponseHeader,
         throttle_time_ms: i32,
@@ -148,13 +155,14 @@ impl<P: Piece> FetchResponseWriter<P> {
         Self { writer, format, topics, records: Vec::new(), records_size: 0 }
     }
 
-    /// Begins a topic with `partitions` partitions, named as in the request.
+    /// Starts a topic that will contain `partitions` partitions. `topic` must be a name or an id, as in the
+    /// request.
     pub fn topic(&mut self, topic: TopicRef<'_>, partitions: usize) {
         self.topics.topic(&mut self.writer, topic, partitions);
     }
 
-    /// One partition. Its records are `records`; those of `data` are not looked at. No records are written as none
-    /// at all rather than as null, which some clients cannot read.
+    /// Writes one partition with `records` as its records; the records in `data` are ignored. A partition
+    /// without records gets an empty field instead of null, which some clients cannot read.
     pub fn partition(&mut self, data: &PartitionData, records: impl IntoIterator<Item = P>) {
         self.topics.partition();
         let first = self.records.len();
@@ -190,7 +198,8 @@ impl<P: Piece> FetchResponseWriter<P> {
         w.put_length(length, Some(records_size));
     }
 
-    /// The frame, its length first. `node_endpoints` tells where the leaders named by partitions are (KIP-951).
+    /// Returns the parts of the complete frame, including its length prefix. `node_endpoints` holds the
+    /// addresses of the leaders that the partitions refer to (KIP-951).
     pub fn finish(mut self, node_endpoints: &Vec<NodeEndpoint>) -> Result<Vec<P>, EncodeError> {
         self.topics.end(&mut self.writer);
         if self.format.flexible {
@@ -214,7 +223,8 @@ impl<P: Piece> FetchResponseWriter<P> {
     }
 }
 
-/// A partition's tagged fields: where the log diverged, who leads, which snapshot to take, where to read on.
+/// Writes the tagged fields of a partition in a Fetch response: the diverging epoch, the current leader, the
+/// snapshot id, and Highwater's `readable_from` offset.
 fn write_partition_tags(w: &mut Writer, format: Format, data: &PartitionData) {
     let none = PartitionData::default();
     let diverging = data.diverging_epoch != none.diverging_epoch;

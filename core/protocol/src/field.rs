@@ -1,6 +1,6 @@
-//! How each type of field is read and written.
+//! The wire encoding of each field type.
 //!
-//! Nesting needs no limit of its own: no message contains itself, so its depth is that of its declaration.
+//! The decoder needs no limit on nesting: no message is recursive, so its declaration bounds its depth.
 
 use bytes::Bytes;
 
@@ -9,7 +9,8 @@ use crate::schema::Type;
 use crate::writer::Writer;
 use crate::{ErrorCode, Uuid};
 
-/// How a message is laid out: its version, and whether that is one with compact lengths and tagged fields (KIP-482).
+/// The wire format of a message: its version, and whether that version is flexible, with compact lengths and
+/// tagged fields (KIP-482).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
     /// The message's version.
@@ -23,35 +24,36 @@ impl Format {
         if self.flexible { Length::Compact } else { Length::Short }
     }
 
+    /// Returns the encoding of the length of an array or a bytes field.
     const fn other_length(self) -> Length {
         if self.flexible { Length::Compact } else { Length::Int }
     }
 }
 
-/// A type that can be a field, an element of an array, or a whole message.
+/// A type with a wire encoding, which can be a field, an array element or an entire message.
 pub trait Field: Sized {
-    /// The type on the wire.
+    /// The schema of this type on the wire.
     const TYPE: Type;
 
-    /// Reads one.
+    /// Decodes a value from `r`.
     fn read(r: &mut Reader<'_>, format: Format) -> Result<Self, DecodeError>;
 
-    /// Writes it.
+    /// Encodes the value into `w`.
     fn write(&self, w: &mut Writer, format: Format);
 
-    /// The fewest bytes that one can take.
+    /// Returns the minimum encoded size of a value, in bytes.
     fn size_min(format: Format) -> usize;
 }
 
-/// A field that can be null, as `Option`.
+/// A field type that has a null encoding. Messages declare such a field as an `Option`.
 pub trait Nullable: Field + Default {
-    /// Reads one that may be null.
+    /// Decodes a value that may be null. Returns `None` for null.
     fn read_nullable(r: &mut Reader<'_>, format: Format) -> Result<Option<Self>, DecodeError>;
 
-    /// Writes one where null was possible.
+    /// Encodes a non-null value of a nullable field.
     fn write_nullable(&self, w: &mut Writer, format: Format);
 
-    /// Writes null.
+    /// Encodes null.
     fn write_null(w: &mut Writer, format: Format);
 }
 
@@ -133,7 +135,8 @@ impl Field for Uuid {
     }
 }
 
-/// Lengths before contents: null is a length of its own, so reading and writing differ only in what null means.
+/// Implements `read`, `write` and `size_min` for a length-prefixed type in terms of its `Nullable`
+/// implementation. Null is a special length, so the nullable and non-nullable encodings are identical.
 macro_rules! nullable_by_length {
     ($length:ident) => {
         fn read(r: &mut Reader<'_>, format: Format) -> Result<Self, DecodeError> {
@@ -175,7 +178,8 @@ impl Nullable for String {
     }
 }
 
-/// Copied out of the frame: what a coordinator keeps for hours must not keep a whole frame alive.
+/// Decoding copies the bytes out of the frame, so that data which a coordinator retains for hours does not keep
+/// the entire frame allocated.
 impl Field for Bytes {
     const TYPE: Type = Type::Bytes;
     nullable_by_length!(other_length);
@@ -197,7 +201,8 @@ impl Nullable for Bytes {
     }
 }
 
-/// Record batches, or null: a slice that shares the frame's memory, so that records are never copied.
+/// Decodes a nullable records field as a slice that shares the frame's memory, so that record batches are never
+/// copied.
 pub fn read_records(r: &mut Reader<'_>, format: Format) -> Result<Option<Bytes>, DecodeError> {
     match r.length(format.other_length())? {
         Some(n) => r.take_shared(n).map(Some),

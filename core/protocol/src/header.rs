@@ -1,4 +1,4 @@
-//! What stands before every request's and response's body, and whole frames.
+//! Request and response headers, and functions that encode and decode complete frames.
 
 use bytes::Bytes;
 
@@ -9,46 +9,48 @@ use crate::text::Text;
 use crate::writer::{EncodeError, Writer};
 use crate::{API_TABLE, ApiKey};
 
-/// What a request begins with (header versions 1 and 2).
+/// The header of a Kafka request (header versions 1 and 2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The API that is called.
+    /// The key of the requested API.
     pub key: ApiKey,
-    /// The version of the request, and of its response.
+    /// The API version of the request and of its response.
     pub version: i16,
-    /// The client's number for the request, given back with the response.
+    /// The id that the client chose for the request. The response repeats it.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The client's `client.id`, or `None` if it is null.
     pub client_id: Option<Text>,
 }
 
-/// What a response needs of its request to be written (header versions 0 and 1).
+/// The fields of a request that are needed to encode its response and the response header (header versions 0
+/// and 1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseHeader {
-    /// The API that was called.
+    /// The API key of the request.
     pub key: ApiKey,
-    /// The version of the request.
+    /// The API version of the request and of its response.
     pub version: i16,
-    /// The request's number.
+    /// The correlation id of the request.
     pub correlation_id: i32,
 }
 
-/// Why a frame is not a request that is served.
+/// The reason why a frame cannot be decoded as a request that the broker serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestError {
-    /// The bytes are no such request: close the connection.
+    /// The request is malformed. The broker must close the connection.
     Malformed(DecodeError),
-    /// A key or version that is not served: close the connection.
+    /// The broker does not serve the API key or version, and must close the connection.
     Unsupported {
-        /// The key, as the client gave it.
+        /// The API key that the client sent.
         key: i16,
-        /// The version, as the client gave it.
+        /// The API version that the client sent.
         version: i16,
     },
-    /// An unknown version of ApiVersions, the one such error that is answered, so that client and broker can agree
-    /// on another: send [`crate::api_versions_unsupported`] and keep the connection (KIP-511).
+    /// The request is ApiVersions in an unsupported version. Unlike the other errors, this one gets a response,
+    /// so that the client can choose another version: send [`crate::api_versions_unsupported`] and keep the
+    /// connection open (KIP-511).
     UnsupportedApiVersions {
-        /// The request's number.
+        /// The correlation id of the request.
         correlation_id: i32,
     },
 }
@@ -75,7 +77,7 @@ impl std::fmt::Display for RequestError {
 impl std::error::Error for RequestError {}
 
 impl RequestHeader {
-    /// Reads the header of a request that is served.
+    /// Decodes a request header. Fails if the broker does not serve the API key or version.
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, RequestError> {
         let (key, version, correlation_id) = (r.i16()?, r.i16()?, r.i32()?);
         let served = API_TABLE.iter().find(|api| api.key.code() == key && api.advertised.is_some());
@@ -85,7 +87,7 @@ impl RequestHeader {
                 false => RequestError::Unsupported { key, version },
             });
         };
-        // the client id kept its old length when headers became flexible (KIP-482)
+        // The client id keeps its 16-bit length even in flexible headers (KIP-482).
         let client_id = match r.length(Length::Short)? {
             Some(n) => Some(Text::read(r, n)?),
             None => None,
@@ -96,14 +98,14 @@ impl RequestHeader {
         Ok(Self { key: api.key, version, correlation_id, client_id })
     }
 
-    /// What the response needs of this.
+    /// Returns the header for the response to this request.
     pub fn response(&self) -> ResponseHeader {
         ResponseHeader { key: self.key, version: self.version, correlation_id: self.correlation_id }
     }
 }
 
 impl ResponseHeader {
-    /// Begins a frame: room for its length, then the header.
+    /// Returns a writer that contains a placeholder for the frame's length, followed by the response header.
     pub(crate) fn begin_frame(&self) -> Writer {
         let mut w = Writer::with_capacity(128);
         w.put_i32(0);
@@ -114,7 +116,7 @@ impl ResponseHeader {
         w
     }
 
-    /// A whole response frame, its length first.
+    /// Encodes the complete response frame for `body`, including its length prefix.
     pub fn frame(&self, body: &impl Message) -> Result<Bytes, EncodeError> {
         let mut w = self.begin_frame();
         body.encode(&mut w, self.version);
@@ -123,7 +125,7 @@ impl ResponseHeader {
     }
 }
 
-/// A whole request frame, its length first: the client's side.
+/// Encodes a complete request frame, including its length prefix. Used by clients.
 pub fn request_frame<R: Request>(
     request: &R,
     version: i16,
@@ -145,7 +147,8 @@ pub fn request_frame<R: Request>(
     w.finish()
 }
 
-/// Reads the response to an `R` from a frame without its length: its correlation id and body. The client's side.
+/// Decodes the response to a request of type `R` from a frame without its length prefix. Returns the
+/// correlation id and the body. Used by clients.
 pub fn decode_response<R: Request>(frame: &Bytes, version: i16) -> Result<(i32, R::Response), DecodeError> {
     let mut r = Reader::new(frame);
     let correlation_id = r.i32()?;
@@ -155,8 +158,8 @@ pub fn decode_response<R: Request>(frame: &Bytes, version: i16) -> Result<(i32, 
     Ok((correlation_id, R::Response::decode(&mut r, version)?))
 }
 
-/// Flexible versions have tagged fields in the header, except those of ApiVersions: its response must be readable
-/// by clients that do not know yet what the broker speaks (KIP-511).
+/// Returns whether the response header has tagged fields. Flexible versions have them, except in ApiVersions,
+/// whose response a client must parse before it knows the broker's versions (KIP-511).
 fn has_response_tags(key: ApiKey, version: i16) -> bool {
     key != ApiKey::ApiVersions && Api::of(key).is_some_and(|api| api.flexible.contains(version))
 }

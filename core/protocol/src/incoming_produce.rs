@@ -1,7 +1,8 @@
-//! A produce request that is still coming in: finds records that need not be kept, as soon as their length is known.
+//! Incrementally parses a Produce request while it is being received, to find oversized records fields. The
+//! connection can then discard their bytes instead of buffering them.
 //!
-//! Every byte is passed once, however many reads it takes, and nothing is allocated. What does not parse is left for
-//! [`crate::produce::ProduceView`] to refuse once the request is whole.
+//! The parser visits each byte once, however many reads deliver the request, and does not allocate. It stops at
+//! malformed input, which [`crate::produce::ProduceView`] rejects once the request is complete.
 
 use std::ops::Range;
 
@@ -11,26 +12,33 @@ use crate::message::Message;
 use crate::messages::ProduceRequest;
 use crate::topics::{IDS_SINCE, TopicRef};
 
-/// Where the body of a produce request was read up to.
+/// An incremental parser for the body of a partially received Produce request. It finds oversized records
+/// fields.
 #[derive(Clone, Debug)]
 pub struct IncomingProduce {
     format: Format,
-    /// What comes next begins here; beyond what has come if records or tagged fields are passed over.
+    /// The position in the body at which parsing resumes. It can be beyond the received bytes while records or
+    /// tagged fields are skipped.
     at: usize,
     next: Next,
     topics_left: u32,
-    /// Where the present topic's name or id stands.
+    /// The byte range of the current topic's name or id in the body.
     topic: Range<usize>,
     partitions_left: u32,
 }
 
-/// What is read next.
+/// The element of a Produce request that the parser expects next.
+///
+/// The parser starts at `Preamble`, then reads each `Topic` followed by its `Partition`s. In flexible versions,
+/// `TagCount` and a `Tag` for each tagged field follow every partition and every topic. The last topic or
+/// malformed input leads to `Done`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
+    /// The fields before the first topic: the transactional id, acks, the timeout and the topic count.
     Head,
     Topic,
     Partition,
-    /// The number of tagged fields of a partition, or of a topic.
+    /// The number of tagged fields at the end of a partition or, if `is_topic_level`, of a topic.
     Tags {
         of_topic: bool,
     },
@@ -38,34 +46,39 @@ enum Next {
         of_topic: bool,
         left: u32,
     },
-    /// Nothing more is of interest.
+    /// Parsing has ended, after the last topic or at malformed input.
     Rest,
 }
 
-/// Bytes of a request that are left out.
+/// A range of a Produce request's body that the receiver discards, because it belongs to an oversized records
+/// field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// Where they begin, in what is kept of the body: no further than what has come.
+    /// The position at which the discarded bytes start, in the body without previously discarded ranges. Never
+    /// beyond the bytes received so far.
     pub at: usize,
-    /// How many they are, those that are still to come included.
+    /// The number of bytes to discard, including bytes that have not arrived yet.
     pub bytes: usize,
 }
 
-/// Why reading stops for now: more bytes are needed, or what is there is no produce request.
+/// The reason why a parsing step failed: more bytes must arrive, or the bytes are not a valid Produce request.
 enum Stop {
     Short,
     Malformed,
 }
 
 impl IncomingProduce {
-    /// Nothing was read yet of a request of `version`.
+    /// Creates a parser at the start of the body of a Produce request of `version`.
     pub fn new(version: i16) -> Self {
         let format = ProduceRequest::format(version);
         Self { format, at: 0, next: Next::Head, topics_left: 0, topic: 0..0, partitions_left: 0 }
     }
 
-    /// The next records that are too long, behind those that were found before. Of them the first `kept` bytes stay, and the
-    /// length before them is changed to that. `body` is what has come, without what was left out before.
+    /// Continues parsing up to the next records field that exceeds `records_bytes_max` for its partition, and
+    /// returns the range to discard. The field's first `retained_bytes` bytes stay, and its length prefix in
+    /// `body` is rewritten to match. Returns `None` if the received bytes contain no further such field.
+    ///
+    /// `body` holds the bytes received so far, without the ranges discarded earlier.
     pub fn next_cut(
         &mut self,
         body: &mut [u8],
@@ -178,10 +191,11 @@ fn topic_ref(bytes: &[u8], format: Format) -> Option<TopicRef<'_>> {
     std::str::from_utf8(bytes).ok().map(TopicRef::Name)
 }
 
-/// Writes a length in as many bytes as the one before took: a compact one may end in bytes that add nothing.
+/// Overwrites the length prefix `field` with the smaller `length`, without changing the prefix's size. A
+/// compact length is padded with varint bytes of value zero.
 fn write_length(place: &mut [u8], format: Format, length: usize) {
     if !format.flexible {
-        let length = u32::try_from(length).expect("it is shorter than the one before");
+        let length = u32::try_from(length).expect("the new length is smaller than the original");
         return place.copy_from_slice(&length.to_be_bytes());
     }
     let mut value = length + 1;
@@ -190,10 +204,11 @@ fn write_length(place: &mut [u8], format: Format, length: usize) {
         *byte = (value & 0x7f) as u8 | if i < last { 0x80 } else { 0 };
         value >>= 7;
     }
-    assert_eq!(value, 0, "it is shorter than the one before");
+    assert_eq!(value, 0, "the new length is smaller than the original");
 }
 
-/// Reads what has come, without moving the request's position before a step is whole.
+/// A temporary cursor over the received bytes. The parser adopts the cursor's position only after a step has
+/// completed, so that it can retry an incomplete step.
 struct Peek<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -228,7 +243,7 @@ impl Peek<'_> {
         Err(Stop::Malformed)
     }
 
-    /// A length before a string.
+    /// Reads the length prefix of a string. Returns `None` for null.
     fn string_length(&mut self) -> Result<Option<usize>, Stop> {
         match self.is_flexible {
             true => self.compact_length(),
@@ -236,7 +251,7 @@ impl Peek<'_> {
         }
     }
 
-    /// A length before bytes or an array.
+    /// Reads the length prefix of a bytes field or an array. Returns `None` for null.
     fn bytes_length(&mut self) -> Result<Option<usize>, Stop> {
         match self.is_flexible {
             true => self.compact_length(),

@@ -1,10 +1,13 @@
-//! Kafka's wire protocol: messages declared once, every length bounded by the bytes that are left.
+//! Kafka's wire protocol. Each message is declared once, and the decoder checks every length against the
+//! remaining bytes.
 //!
-//! No networking and no policy: what a message means is decided elsewhere. Each message is one version-free struct
-//! in [`messages`], with everything the wire needs beside its fields; the derive macro makes the rest from that.
+//! The crate contains no networking and no request handling. Each message is one struct in [`messages`] that
+//! covers all its versions. Attributes on the fields describe the wire format, and the derive macro generates
+//! the codec from them.
 //!
-//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
-//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** Its items are public only so that Highwater's other crates can use them, and
+//! they change without notice. Rustdoc therefore hides them, unless `RUSTDOCFLAGS` contains
+//! `--cfg internal_docs`.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]

@@ -1,7 +1,7 @@
-//! Produce without copies: a view of the request in its frame, and a writer of the response.
+//! Zero-copy Produce: a view of the request in its frame, and a writer for the response.
 //!
-//! The order of fields is that of [`ProduceRequest`] and [`ProduceResponse`], whose partitions are used as declared;
-//! a test holds these against the declarations.
+//! The field order follows [`ProduceRequest`] and [`ProduceResponse`], and partitions use the declared structs.
+//! A test compares this module with those declarations.
 
 use bytes::Bytes;
 
@@ -16,21 +16,24 @@ use crate::text::Text;
 use crate::topics::{Partitions, TopicRef, TopicsAt, TopicsWriter};
 use crate::writer::{EncodeError, Writer};
 
-/// A Produce request that stays in its frame. Records are slices of it, and nothing is allocated.
+/// A decoded Produce request that reads its topics and partitions directly from the frame, without allocating.
+/// Records are slices of the frame.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProduceView {
     frame: Bytes,
     topics: TopicsAt,
-    /// The transaction that the records belong to.
+    /// The producer's transactional id, or `None` if the producer is not transactional.
     pub transactional_id: Option<Text>,
-    /// 0 (no answer at all), 1 or −1 (all in-sync replicas); not checked here.
+    /// The required acknowledgements: 0 (no response), 1 (the leader) or −1 (all in-sync replicas). Decoding
+    /// does not validate the value.
     pub acks: i16,
-    /// How long to wait for the replicas.
+    /// The maximum time to wait for the replicas' acknowledgements.
     pub timeout_ms: i32,
 }
 
 impl ProduceView {
-    /// Reads and checks a request of `version`; the records in it are not looked at.
+    /// Decodes a Produce request of `version`, and checks that it is well formed. Does not validate the record
+    /// batches.
     pub fn decode(r: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         if !ProduceRequest::VERSIONS.contains(version) {
             return Err(DecodeError::UnsupportedVersion);
@@ -45,18 +48,18 @@ impl ProduceView {
         Ok(Self { frame: r.frame().clone(), topics, transactional_id, acks, timeout_ms })
     }
 
-    /// How many topics the request names, the ones without partitions included.
+    /// Returns the number of topics in the request, including topics without partitions.
     pub fn topic_count(&self) -> usize {
         self.topics.count
     }
 
-    /// The partitions with their records, in the request's order.
+    /// Iterates over the partitions and their records, in request order.
     pub fn partitions(&self) -> Partitions<'_, PartitionProduceData> {
         self.topics.walk(&self.frame)
     }
 }
 
-/// Writes a Produce response as a whole frame.
+/// Encodes a Produce response directly into a frame, one topic and partition at a time.
 #[derive(Debug)]
 pub struct ProduceResponseWriter {
     writer: Writer,
@@ -65,7 +68,7 @@ pub struct ProduceResponseWriter {
 }
 
 impl ProduceResponseWriter {
-    /// Begins a response with `topics` topics.
+    /// Starts a response that will contain `topics` topics.
     pub fn new(header: ResponseHeader, topics: usize) -> Self {
         let format = ProduceResponse::format(header.version);
         let mut writer = header.begin_frame();
@@ -73,18 +76,20 @@ impl ProduceResponseWriter {
         Self { writer, format, topics }
     }
 
-    /// Begins a topic with `partitions` partitions, named as in the request.
+    /// Starts a topic that will contain `partitions` partitions. `topic` must be a name or an id, as in the
+    /// request.
     pub fn topic(&mut self, topic: TopicRef<'_>, partitions: usize) {
         self.topics.topic(&mut self.writer, topic, partitions);
     }
 
-    /// What became of one partition's records.
+    /// Writes the result for one partition of the current topic.
     pub fn partition(&mut self, partition: &PartitionProduceResponse) {
         self.topics.partition();
         partition.write(&mut self.writer, self.format);
     }
 
-    /// The frame, its length first. `node_endpoints` tells where the leaders named by partitions are (KIP-951).
+    /// Returns the complete frame, including its length prefix. `node_endpoints` holds the addresses of the
+    /// leaders that the partitions refer to (KIP-951).
     pub fn finish(
         mut self,
         throttle_time_ms: i32,
@@ -100,7 +105,8 @@ impl ProduceResponseWriter {
     }
 }
 
-/// The tagged fields of a Produce or Fetch response: only where leaders are, since version `since` (KIP-951).
+/// Writes the top-level tagged fields of a Produce or Fetch response. The only such field holds the leaders'
+/// endpoints, and exists from `first_version` on (KIP-951).
 pub(crate) fn write_node_endpoints(
     w: &mut Writer,
     format: Format,

@@ -1,27 +1,31 @@
-//! Reading the wire, bounded: every length is checked against the bytes that are left before anything is allocated.
+//! Decodes the primitive types of the wire format. Every length is checked against the remaining bytes before
+//! anything is allocated.
 //!
-//! Nothing here knows a message; see [`crate::field`] for the types and the derive macro for their order.
+//! This module is independent of specific messages: [`crate::field`] defines the field types, and the derive
+//! macro determines their order.
 
 use bytes::Bytes;
 
 use crate::ErrorCode;
 
-/// Why bytes are not the message they claim to be. The peer that sent them cannot be answered; close its connection.
+/// The reason why bytes cannot be decoded as the expected message. No response is possible, so the receiver
+/// must close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
-    /// A field, length or count reaches beyond the bytes that are left.
+    /// A field, length or count extends beyond the end of the input.
     Truncated,
-    /// A negative length that does not mean null, or a null where the version allows none.
+    /// A field is null in a version in which it is not nullable.
     NullNotAllowed,
-    /// A length below −1.
+    /// A length is less than −1.
     NegativeLength,
-    /// A variable-length integer of more bits than its type has.
+    /// A varint has more bits than its type.
     VarintTooLong,
-    /// A string that is not UTF-8.
+    /// A string is not valid UTF-8.
     InvalidUtf8,
-    /// The decoded message would take far more memory than its bytes justify; see [`Reader::memory_max`].
+    /// The decoded message would use far more memory than its encoded size justifies; see
+    /// [`Reader::memory_max`].
     TooLarge,
-    /// The message is not declared for this version.
+    /// The message's declaration does not include the requested version.
     UnsupportedVersion,
 }
 
@@ -41,7 +45,8 @@ impl std::fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// A position in a frame. Strings and bytes are copied out of it, except records, which stay slices of the frame.
+/// A decoding cursor over a frame. Strings and bytes fields are copied out of the frame, whereas records remain
+/// slices of it.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
@@ -51,43 +56,44 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads `frame` from its start.
+    /// Creates a reader at the start of `frame`.
     pub fn new(frame: &'a Bytes) -> Self {
         Self { frame, position: 0, end: frame.len(), memory_left: Self::memory_max(frame.len()) }
     }
 
-    /// Reads `frame` from `position`.
+    /// Creates a reader at `position` in `frame`.
     pub(crate) fn at(frame: &'a Bytes, position: usize) -> Self {
         Self { position, ..Self::new(frame) }
     }
 
-    /// The whole frame.
+    /// Returns the entire frame, regardless of the reader's position.
     pub(crate) fn frame(&self) -> &'a Bytes {
         self.frame
     }
 
-    /// How much memory the arrays decoded from a frame of `len` bytes may take in all.
+    /// Returns the total memory, in bytes, that the arrays decoded from a frame of `len` bytes may use.
     ///
-    /// An element of empty fields is up to 32 times as large in memory as on the wire, so a count within the bytes
-    /// that are left is not yet harmless. A message with real contents stays below 4 times its bytes; small ones
-    /// may take what they like, since their number is bounded by the connections.
+    /// An element whose fields are empty can be 32 times as large in memory as on the wire, so checking counts
+    /// against the remaining bytes is not enough. A message with real contents needs less than 4 times its
+    /// encoded size. Small messages may use the full factor of 32, because the number of connections bounds
+    /// their number.
     pub const fn memory_max(len: usize) -> usize {
         let (small, large) = (32 * len + 4096, 4 * len + (16 << 20));
         if small < large { small } else { large }
     }
 
-    /// How many bytes are left. After a request's body a few are tolerated: librdkafka 2.16.0 sends one too many
-    /// after AlterUserScramCredentials, and Kafka accepts it.
+    /// Returns the number of unread bytes. The broker tolerates unread bytes after a request's body: librdkafka
+    /// 2.16.0 sends one extra byte after AlterUserScramCredentials, and Kafka accepts it.
     pub fn remaining(&self) -> usize {
         self.end - self.position
     }
 
-    /// How many bytes have been read.
+    /// Returns the reader's position, in bytes from the start of the frame.
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// The next `n` bytes.
+    /// Reads the next `n` bytes as a borrowed slice.
     pub fn take(&mut self, n: usize) -> Result<&'a [u8], DecodeError> {
         if n > self.remaining() {
             return Err(DecodeError::Truncated);
@@ -97,51 +103,52 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// The next `n` bytes as a slice that shares the frame's memory.
+    /// Reads the next `n` bytes as a `Bytes` that shares the frame's memory.
     pub fn take_shared(&mut self, n: usize) -> Result<Bytes, DecodeError> {
         let start = self.position;
         self.take(n)?;
         Ok(self.frame.slice(start..start + n))
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes into an array.
     pub fn take_array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
 
-    /// A boolean: any byte but zero is true.
+    /// Reads a boolean. Any non-zero byte is true.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? != 0)
     }
 
-    /// One byte.
+    /// Reads an `i8`.
     pub fn i8(&mut self) -> Result<i8, DecodeError> {
         Ok(i8::from_be_bytes(self.take_array()?))
     }
 
-    /// Two bytes.
+    /// Reads a big-endian `i16`.
     pub fn i16(&mut self) -> Result<i16, DecodeError> {
         Ok(i16::from_be_bytes(self.take_array()?))
     }
 
-    /// Four bytes.
+    /// Reads a big-endian `i32`.
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         Ok(i32::from_be_bytes(self.take_array()?))
     }
 
-    /// Eight bytes.
+    /// Reads a big-endian `i64`.
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         Ok(i64::from_be_bytes(self.take_array()?))
     }
 
-    /// An error code; one that a newer Kafka has given out is an unknown error here, as in Kafka's own clients.
+    /// Reads an error code. An unknown code, such as one from a newer Kafka, becomes `UnknownServerError`, as
+    /// in Kafka's own clients.
     pub fn error_code(&mut self) -> Result<ErrorCode, DecodeError> {
         Ok(ErrorCode::from_code(self.i16()?).unwrap_or(ErrorCode::UnknownServerError))
     }
 
-    /// An unsigned number of seven bits a byte, at most 32 bits in all (KIP-482).
+    /// Reads an unsigned varint of at most 32 bits (KIP-482).
     pub fn uvarint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
@@ -157,7 +164,8 @@ impl<'a> Reader<'a> {
         Err(DecodeError::VarintTooLong)
     }
 
-    /// A length or count: none for null, else at most what is left.
+    /// Reads a length or an element count. Returns `None` for null, and fails if the value exceeds the number
+    /// of remaining bytes.
     pub fn length(&mut self, kind: Length) -> Result<Option<usize>, DecodeError> {
         let length = match kind {
             Length::Compact => i64::from(self.uvarint()?) - 1,
@@ -172,13 +180,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// UTF-8 text, borrowed from the frame.
+    /// Reads `n` bytes as a UTF-8 string that borrows from the frame.
     pub fn text(&mut self, n: usize) -> Result<&'a str, DecodeError> {
         std::str::from_utf8(self.take(n)?).map_err(|_| DecodeError::InvalidUtf8)
     }
 
-    /// The tagged fields that end a flexible struct (KIP-482). `known` reads the value of a tag and says whether
-    /// it knew it; what it leaves unread of the value is skipped, and it cannot read further than the value.
+    /// Reads the tagged fields at the end of a struct in a flexible version (KIP-482). Calls `read_field` with
+    /// each tag and a reader that is limited to the field's value. Skips any part of the value that
+    /// `read_field` leaves unread, so the callback can ignore unknown tags.
     pub fn tagged_fields(
         &mut self,
         mut known: impl FnMut(u32, &mut Self) -> Result<(), DecodeError>,
@@ -198,25 +207,26 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Skips the tagged fields of a struct that knows none.
+    /// Skips all tagged fields, for a struct that declares none.
     pub fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
         self.tagged_fields(|_, _| Ok(()))
     }
 
-    /// Takes `bytes` off what this frame's arrays may occupy, before they are allocated.
+    /// Deducts `bytes` from the memory budget for this frame's arrays. Call this before allocating an array; it
+    /// fails with `TooLarge` if the budget is exhausted.
     pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), DecodeError> {
         self.memory_left = self.memory_left.checked_sub(bytes).ok_or(DecodeError::TooLarge)?;
         Ok(())
     }
 }
 
-/// How a length is written.
+/// The wire encoding of a length prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Length {
-    /// One more than the length as an unsigned varint, 0 for null: all lengths of flexible versions.
+    /// An unsigned varint of the length plus one, or 0 for null. Used for all lengths in flexible versions.
     Compact,
-    /// 16 bits, −1 for null: strings of other versions.
+    /// A 16-bit length, or −1 for null. Used for strings in non-flexible versions.
     Short,
-    /// 32 bits, −1 for null: bytes and arrays of other versions.
+    /// A 32-bit length, or −1 for null. Used for bytes fields and arrays in non-flexible versions.
     Int,
 }

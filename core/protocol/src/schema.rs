@@ -1,31 +1,32 @@
-//! The declarations as data: what the derive macro knows of each message, for tests, fuzzing and tools.
+//! Runtime descriptions of the messages' wire formats. The derive macro generates them for tests, fuzzing and
+//! tools.
 
-/// Versions from `min` to `max`, both included; empty if `min > max`.
+/// An inclusive range of message versions, which is empty if `min > max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
-    /// The first version.
+    /// The lowest version in the range.
     pub min: i16,
-    /// The last version; `i16::MAX` for "and all after it".
+    /// The highest version in the range, or `i16::MAX` if the range is open-ended.
     pub max: i16,
 }
 
 impl VersionRange {
-    /// Every version.
+    /// The range that contains every version.
     pub const ALL: Self = Self { min: 0, max: i16::MAX };
-    /// No version.
+    /// The empty range.
     pub const NONE: Self = Self { min: 1, max: 0 };
 
-    /// The versions from `min` to `max`, both included.
+    /// Creates the inclusive range from `min` to `max`.
     pub const fn new(min: i16, max: i16) -> Self {
         Self { min, max }
     }
 
-    /// Whether `version` is one of them.
+    /// Returns whether `version` is in the range.
     pub const fn contains(self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }
 
-    /// Each of them in turn.
+    /// Iterates over the versions in ascending order.
     pub fn iter(self) -> impl DoubleEndedIterator<Item = i16> + Clone {
         self.min..=self.max
     }
@@ -34,56 +35,56 @@ impl VersionRange {
 /// A field's type on the wire.
 #[derive(Clone, Copy, Debug)]
 pub enum Type {
-    /// One byte, 0 or 1.
+    /// A boolean, encoded as one byte that is 0 or 1.
     Bool,
-    /// One byte.
+    /// A signed 8-bit integer.
     Int8,
-    /// Two bytes.
+    /// A signed 16-bit integer.
     Int16,
-    /// Two bytes, one of Kafka's error codes.
+    /// A Kafka error code, encoded as a signed 16-bit integer.
     ErrorCode,
-    /// Two bytes, unsigned.
+    /// An unsigned 16-bit integer.
     Uint16,
-    /// Four bytes.
+    /// A signed 32-bit integer.
     Int32,
-    /// Four bytes, unsigned.
+    /// An unsigned 32-bit integer.
     Uint32,
-    /// Eight bytes.
+    /// A signed 64-bit integer.
     Int64,
-    /// Eight bytes, IEEE 754.
+    /// A 64-bit IEEE 754 floating-point number.
     Float64,
-    /// Sixteen bytes.
+    /// A 16-byte UUID.
     Uuid,
-    /// A length and UTF-8.
+    /// A length-prefixed UTF-8 string.
     String,
-    /// A length and bytes.
+    /// A length-prefixed byte sequence.
     Bytes,
-    /// A count and elements.
+    /// An element count, followed by elements of the given type.
     Array(&'static Type),
-    /// Fields in their order.
+    /// A struct, encoded as the sequence of its fields.
     Struct(&'static Schema),
 }
 
-/// One struct.
+/// The wire format of a message or of a struct nested in a message.
 #[derive(Clone, Copy, Debug)]
 pub struct Schema {
     /// The struct's name.
     pub name: &'static str,
-    /// Its fields in wire order.
+    /// The struct's fields, in wire order.
     pub fields: &'static [FieldSchema],
 }
 
-/// One field.
+/// The wire format of one field of a struct.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldSchema {
     /// The field's name.
     pub name: &'static str,
-    /// Its type.
+    /// The field's type on the wire.
     pub ty: Type,
-    /// The versions that have it.
+    /// The message versions that contain the field.
     pub versions: VersionRange,
-    /// The versions in which it may be null.
+    /// The message versions in which the field may be null.
     pub nullable: VersionRange,
-    /// Its tag, and the versions in which it is a tagged field.
+    /// The field's tag and the versions in which it is a tagged field, or `None` if it is never tagged.
     pub tag: Option<(u32, VersionRange)>,
 }

@@ -1,6 +1,6 @@
-//! ShareFetch responses as a list of pieces, so that records are never copied.
+//! Encodes ShareFetch responses as a list of parts, so that records are never copied.
 //!
-//! The order of fields is that of [`ShareFetchResponse`]; a test holds it against the declaration.
+//! The field order follows [`ShareFetchResponse`]. A test compares this module with that declaration.
 
 use bytes::Bytes;
 
@@ -12,8 +12,8 @@ use crate::messages::{ShareFetchResponse, ShareFetchResponsePartitionData};
 use crate::reader::Length;
 use crate::writer::{EncodeError, Writer};
 
-/// The frame of a response, its length first. `records` are those of its partitions, in their order; those in the response
-/// itself are not looked at.
+/// Encodes a ShareFetch response as the parts of a complete frame, including its length prefix. `records`
+/// yields the records of each partition in response order; the records fields in `response` are ignored.
 pub fn share_fetch_frame<P: Piece>(
     header: ResponseHeader,
     response: &ShareFetchResponse,
@@ -71,7 +71,8 @@ fn write_message(w: &mut Writer, format: Format, message: Option<&String>) {
     }
 }
 
-/// The buffer with each piece at its place.
+/// Splits `buffer` at the positions in `record_parts` and inserts each part there. Returns all parts in wire
+/// order.
 fn woven<P: Piece>(buffer: &Bytes, placed: Vec<(usize, P)>) -> Vec<P> {
     let mut woven = Vec::with_capacity(2 * placed.len() + 1);
     let mut written = 0;

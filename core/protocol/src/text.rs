@@ -1,15 +1,16 @@
-//! Text that stays in its frame.
+//! A string type that shares the memory of the frame from which it was decoded.
 
 use bytes::Bytes;
 
 use crate::reader::{DecodeError, Reader};
 
-/// UTF-8 that shares its frame's memory: for what lives no longer than its request. Make it a `String` to keep it.
+/// A UTF-8 string that shares its request frame's memory, and so keeps the frame allocated. Convert it to a
+/// `String` to retain it beyond the request.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text(Bytes);
 
 impl Text {
-    /// Reads `n` bytes of text.
+    /// Reads the next `n` bytes as a UTF-8 string, without copying them.
     pub(crate) fn read(r: &mut Reader<'_>, n: usize) -> Result<Self, DecodeError> {
         let bytes = r.take_shared(n)?;
         match std::str::from_utf8(&bytes) {
@@ -23,7 +24,7 @@ impl std::ops::Deref for Text {
     type Target = str;
 
     fn deref(&self) -> &str {
-        std::str::from_utf8(&self.0).expect("a Text is made of UTF-8 only")
+        std::str::from_utf8(&self.0).expect("the bytes were validated as UTF-8")
     }
 }
 

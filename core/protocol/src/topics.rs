@@ -1,5 +1,6 @@
-//! The shape that Produce and Fetch share: topics by name or, since version 13, by id (KIP-516), and in each its
-//! partitions. Walked and written without any copy or allocation in between.
+//! The topic array that Produce and Fetch have in common. Each topic has a name or, from version 13, an id
+//! (KIP-516), followed by its partitions. This module reads and writes the array without intermediate copies or
+//! allocations.
 
 use std::marker::PhantomData;
 
@@ -10,15 +11,15 @@ use crate::field::{Field, Format};
 use crate::reader::{DecodeError, Length, Reader};
 use crate::writer::Writer;
 
-/// The first version of Produce and of Fetch that names topics by id.
+/// The first version of Produce and Fetch that identifies topics by id.
 pub(crate) const IDS_SINCE: i16 = 13;
 
-/// A topic, as the request's version names it.
+/// A topic's name or id, whichever the request's version uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicRef<'a> {
-    /// By name.
+    /// The topic's name, used before version 13.
     Name(&'a str),
-    /// By id.
+    /// The topic's id, used from version 13.
     Id(Uuid),
 }
 
@@ -48,28 +49,29 @@ fn count_length(format: Format) -> Length {
     if format.flexible { Length::Compact } else { Length::Int }
 }
 
-/// One partition of a request, with its topic.
+/// One partition entry of a Produce or Fetch request, together with its topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InTopic<'a, T> {
-    /// The topic's place in the request, from 0.
+    /// The zero-based index of the topic in the request's topic array.
     pub topic_index: usize,
-    /// The topic.
+    /// The name or id of the partition's topic.
     pub topic: TopicRef<'a>,
-    /// What the request says of the partition.
+    /// The request's data for the partition.
     pub partition: T,
 }
 
-/// Where an array of topics begins in a frame, once it has been found well formed.
+/// The location of a validated topic array in a request frame.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct TopicsAt {
     position: usize,
     format: Format,
-    /// How many topics there are.
+    /// The number of topics in the array.
     pub(crate) count: usize,
 }
 
 impl TopicsAt {
-    /// Walks over the array, so that what it returns can be walked again without errors.
+    /// Reads past the topic array and checks that it is well formed, so that later iterations over it cannot
+    /// fail.
     pub(crate) fn check<T: Field>(r: &mut Reader<'_>, format: Format) -> Result<Self, DecodeError> {
         let position = r.position();
         let mut walk = Partitions::<T>::begin(r.clone(), format)?;
@@ -86,7 +88,7 @@ impl TopicsAt {
 
 const CHECKED: &str = "the array was walked over when the request was decoded";
 
-/// All partitions of a request, in its order.
+/// An iterator that decodes the partitions of all topics in a Produce or Fetch request, in request order.
 #[derive(Debug)]
 pub struct Partitions<'a, T> {
     reader: Reader<'a>,
@@ -118,7 +120,8 @@ impl<'a, T: Field> Partitions<'a, T> {
                 self.reader.skip_tagged_fields()?;
             }
             if self.topics_left == 0 {
-                // the tags of the last topic are behind; there must be no second look for them
+                // The last topic's tagged fields have been consumed, so a further call must not read them
+                // again.
                 self.topics_begun = 0;
                 return Ok(None);
             }
@@ -142,8 +145,9 @@ impl<'a, T: Field> Iterator for Partitions<'a, T> {
     }
 }
 
-/// Writes the array of topics of a response. Its caller says beforehand how many topics and partitions follow, as
-/// the counts stand before them on the wire; saying it wrong is a programmer's error.
+/// Writes the topic array of a Produce or Fetch response. The counts precede the elements on the wire, so the
+/// caller announces the numbers of topics and partitions in advance. Panics if the caller then writes a
+/// different number.
 #[derive(Debug)]
 pub(crate) struct TopicsWriter {
     format: Format,
@@ -168,7 +172,7 @@ impl TopicsWriter {
         self.partitions_left = partitions;
     }
 
-    /// To be called before each partition.
+    /// Counts one partition against the announced number. Must be called before each partition is written.
     pub(crate) fn partition(&mut self) {
         assert!(self.partitions_left > 0, "more partitions than announced");
         self.partitions_left -= 1;

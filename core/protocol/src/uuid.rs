@@ -1,26 +1,26 @@
-//! Kafka's ids of topics, directories and members.
+//! Kafka's UUIDs, which identify topics, log directories and group members.
 
-/// 128 bits that name a topic, a log directory or the like for ever (KIP-516).
+/// A 128-bit id that permanently identifies a topic, a log directory or a similar entity (KIP-516).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl Uuid {
-    /// All zeroes: "no id".
+    /// The all-zero value, which means that there is no id.
     pub const ZERO: Self = Self([0; 16]);
 
-    /// Whether this is "no id".
+    /// Returns whether this is [`Uuid::ZERO`], which means that there is no id.
     pub fn is_zero(self) -> bool {
         self == Self::ZERO
     }
 }
 
 impl std::fmt::Display for Uuid {
-    /// URL-safe base64 without padding, as Kafka prints ids.
+    /// Formats the id as URL-safe base64 without padding, as Kafka does.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let bits = u128::from_be_bytes(self.0);
-        // 21 digits of six bits, then the last two bits at the top of a digit
+        // Write 21 digits of six bits each, then the last two bits as the high bits of a final digit.
         for digit in 0..21 {
             let at = (bits >> (122 - 6 * digit)) & 63;
             write!(f, "{}", char::from(ALPHABET[at as usize]))?;
@@ -38,7 +38,7 @@ impl std::fmt::Debug for Uuid {
 impl std::str::FromStr for Uuid {
     type Err = UuidError;
 
-    /// Reads what [`Display`](std::fmt::Display) writes.
+    /// Parses the base64 form that [`Display`](std::fmt::Display) produces.
     fn from_str(text: &str) -> Result<Self, UuidError> {
         if text.len() != 22 {
             return Err(UuidError);
@@ -56,7 +56,7 @@ impl std::str::FromStr for Uuid {
     }
 }
 
-/// A text that is no id: not 22 digits of URL-safe base64.
+/// The error for a string that is not a valid [`Uuid`], which has 22 digits of URL-safe base64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an id of 22 base64 digits")]
 pub struct UuidError;
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn prints_and_reads_as_kafka_does() {
-        // from a running Kafka: the cluster metadata topic's fixed id is ...0001
+        // Observed in a running Kafka: the cluster metadata topic has the fixed id ...0001.
         let one = Uuid(1u128.to_be_bytes());
         assert_eq!(one.to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
         assert_eq!("AAAAAAAAAAAAAAAAAAAAAQ".parse(), Ok(one));

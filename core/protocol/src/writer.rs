@@ -1,16 +1,17 @@
-//! Writing the wire.
+//! Encodes the primitive types of the wire format.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::reader::Length;
 
-/// Why a message cannot be written in a version: it holds something longer than the length field before it can say.
+/// The error for a message that cannot be encoded, because a value is too long for its length prefix in the
+/// chosen version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a field is too long to be written")]
 pub struct EncodeError;
 
-/// A growing frame. What cannot be written is remembered and told by [`Writer::finish`], so that the many writes of
-/// a message need no check each.
+/// A growable buffer for encoding a frame. A length overflow is recorded and reported by [`Writer::finish`], so
+/// that individual writes need no error handling.
 #[derive(Debug, Default)]
 pub struct Writer {
     buffer: BytesMut,
@@ -18,22 +19,22 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// An empty writer.
+    /// Creates an empty writer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty writer with room for `n` bytes.
+    /// Creates an empty writer with a capacity of `n` bytes.
     pub fn with_capacity(n: usize) -> Self {
         Self { buffer: BytesMut::with_capacity(n), overflowed: false }
     }
 
-    /// What has been written.
+    /// Returns the encoded bytes, or an error if any length overflowed its prefix.
     pub fn finish(self) -> Result<Bytes, EncodeError> {
         if self.overflowed { Err(EncodeError) } else { Ok(self.buffer.freeze()) }
     }
 
-    /// How many bytes have been written.
+    /// Returns the number of bytes written.
     pub fn len(&self) -> usize {
         self.buffer.len()
     }
@@ -43,32 +44,32 @@ impl Writer {
         self.buffer.is_empty()
     }
 
-    /// Raw bytes.
+    /// Appends raw bytes, without a length prefix.
     pub fn put(&mut self, bytes: &[u8]) {
         self.buffer.put_slice(bytes);
     }
 
-    /// One byte.
+    /// Appends an `i8`.
     pub fn put_i8(&mut self, value: i8) {
         self.buffer.put_i8(value);
     }
 
-    /// Two bytes.
+    /// Appends a big-endian `i16`.
     pub fn put_i16(&mut self, value: i16) {
         self.buffer.put_i16(value);
     }
 
-    /// Four bytes.
+    /// Appends a big-endian `i32`.
     pub fn put_i32(&mut self, value: i32) {
         self.buffer.put_i32(value);
     }
 
-    /// Eight bytes.
+    /// Appends a big-endian `i64`.
     pub fn put_i64(&mut self, value: i64) {
         self.buffer.put_i64(value);
     }
 
-    /// An unsigned number of seven bits a byte (KIP-482).
+    /// Appends an unsigned varint (KIP-482).
     pub fn put_uvarint(&mut self, mut value: u32) {
         while value >= 0x80 {
             self.buffer.put_u8(value as u8 | 0x80);
@@ -77,7 +78,7 @@ impl Writer {
         self.buffer.put_u8(value as u8);
     }
 
-    /// A length or count; none is null.
+    /// Appends a length or an element count in the encoding `kind`. `None` encodes null.
     pub fn put_length(&mut self, kind: Length, length: Option<usize>) {
         match (kind, length) {
             (Length::Compact, None) => self.put_uvarint(0),
@@ -99,31 +100,34 @@ impl Writer {
         }
     }
 
-    /// One tagged field: its tag, its size, and what `value` writes.
+    /// Appends a tagged field: the tag, the value's size, and the value that the closure `value` writes.
     pub fn put_tagged(&mut self, tag: u32, value: impl FnOnce(&mut Self)) {
         self.put_uvarint(tag);
         let start = self.buffer.len();
         value(self);
         let end = self.buffer.len();
         let size = self.or_overflow(u32::try_from(end - start).ok());
-        // The size is known only now, and has one to five bytes. It changes places with the value; nothing before them moves.
+        // The size is known only now, and takes one to five bytes. Append it and rotate it in front of the
+        // value, so that earlier bytes do not move.
         self.put_uvarint(size);
         let size_bytes = self.buffer.len() - end;
         self.buffer[start..].rotate_right(size_bytes);
     }
 
-    /// Writes `value` over the four bytes at `at`.
+    /// Overwrites the four bytes at `position` with `value`.
     pub(crate) fn patch_i32(&mut self, at: usize, value: i32) {
         self.buffer[at..at + 4].copy_from_slice(&value.to_be_bytes());
     }
 
-    /// Puts the number of bytes after the first four into the first four, as every frame begins.
+    /// Fills in the frame's four-byte length prefix. The length covers the rest of the buffer plus
+    /// `external_bytes`, the size of the records that are sent from outside the buffer.
     pub(crate) fn patch_frame_length(&mut self, beyond: usize) {
         let length = self.buffer.len().checked_sub(4).and_then(|n| n.checked_add(beyond));
         let length = self.or_overflow(length.and_then(|n| i32::try_from(n).ok()));
         self.patch_i32(0, length);
     }
 
+    /// Unwraps a converted length. For `None`, records an overflow and returns zero.
     fn or_overflow<T: Default>(&mut self, fitted: Option<T>) -> T {
         self.overflowed |= fitted.is_none();
         fitted.unwrap_or_default()
@@ -143,9 +147,9 @@ mod tests {
         assert_eq!(
             writer.buffer.as_ptr(),
             place,
-            "a copy for each field makes long answers cost their square"
+            "copying the buffer for each field would take quadratic time"
         );
         let expected = [b"head".as_slice(), &[7, 204, 1, 172, 2, 200, 1], &[9; 200]].concat();
-        assert_eq!(writer.finish().expect("it fits"), expected);
+        assert_eq!(writer.finish().expect("no length overflows"), expected);
     }
 }

@@ -1,9 +1,9 @@
-//! What a declaration says: the struct, its fields and their `#[kafka(..)]` attributes, checked.
+//! Parses and validates a message declaration: the struct, its fields and their `#[kafka(..)]` attributes.
 
 use syn::spanned::Spanned;
 use syn::{Data, DeriveInput, Error, Expr, Fields, Ident, LitInt, LitStr, Path, Result, Type};
 
-/// A range of versions; empty if `min > max`.
+/// An inclusive range of message versions, which is empty if `min > max`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Versions {
     pub(crate) min: i16,
@@ -27,19 +27,22 @@ impl Versions {
     }
 }
 
+/// A struct that derives `Message`, with its parsed `#[kafka(..)]` attributes.
 pub(crate) struct Declaration {
     pub(crate) name: Ident,
-    /// The versions of a whole message; none for a part of others.
+    /// The versions of a top-level message. `None` for a struct that is only nested in other messages.
     pub(crate) versions: Option<Versions>,
     pub(crate) flexible: Versions,
+    /// The API key and the response type, if the message is a request.
     pub(crate) request: Option<(Ident, Path)>,
     pub(crate) fields: Vec<FieldDeclaration>,
 }
 
+/// A field of a message struct, with its parsed `#[kafka(..)]` attributes.
 pub(crate) struct FieldDeclaration {
     pub(crate) name: Ident,
     pub(crate) ty: Type,
-    /// The `T` of an `Option<T>`.
+    /// The type `T` if the field's type is `Option<T>`, and otherwise `None`.
     pub(crate) optional: Option<Type>,
     pub(crate) versions: Versions,
     pub(crate) nullable: Versions,

@@ -1,4 +1,4 @@
-//! The implementations that a declaration stands for.
+//! Generates the trait implementations for a parsed message declaration.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -60,7 +60,8 @@ fn field(declaration: &Declaration) -> TokenStream {
     }
 }
 
-/// A struct that may be null has a byte before it that says so.
+/// Generates the `Nullable` implementation. On the wire, a nullable struct starts with a byte that is -1 for
+/// null and 1 otherwise.
 fn nullable(declaration: &Declaration) -> TokenStream {
     let name = &declaration.name;
     quote! {
@@ -91,6 +92,8 @@ fn nullable(declaration: &Declaration) -> TokenStream {
     }
 }
 
+/// Generates the `Message` implementation, and the `Request` implementation for a request. Generates nothing
+/// for a nested struct.
 fn whole_message(declaration: &Declaration) -> TokenStream {
     let name = &declaration.name;
     let Some(versions) = declaration.versions else { return TokenStream::new() };
@@ -171,7 +174,7 @@ fn write(declaration: &Declaration) -> TokenStream {
             Some(condition) => quote! { if #condition { #write } },
         }
     });
-    // a tagged field that has its default is left out (KIP-482)
+    // A tagged field that has its default value is omitted (KIP-482).
     let present = |field: &FieldDeclaration, versions| {
         let (name, default) = (&field.name, default_value(field));
         let condition = condition(versions).map(|c| quote!(#c &&));
@@ -257,7 +260,8 @@ fn write_value(field: &FieldDeclaration) -> TokenStream {
 
 fn size_min(field: &FieldDeclaration) -> TokenStream {
     let ty = field.optional.as_ref().unwrap_or(&field.ty);
-    // a null struct is one byte, any other null no shorter than the empty value
+    // A null struct takes one byte, so an optional field counts as at most one byte. No other null is shorter
+    // than its empty value.
     let size = quote! { <#ty as ::highwater_protocol::field::Field>::size_min(format) };
     let size = if field.optional.is_some() { quote!(::core::cmp::min(1, #size)) } else { size };
     match condition(untagged_versions(field)) {
@@ -288,7 +292,7 @@ fn schema(field: &FieldDeclaration) -> TokenStream {
     }
 }
 
-/// The tagged fields in the order of their tags, which is the order on the wire.
+/// Returns the tagged fields sorted by tag, which is their order on the wire.
 fn tagged(declaration: &Declaration) -> impl Iterator<Item = (&FieldDeclaration, u32, Versions)> {
     let mut tagged: Vec<_> =
         declaration.fields.iter().filter_map(|f| f.tag.map(|(tag, versions)| (f, tag, versions))).collect();
@@ -296,7 +300,8 @@ fn tagged(declaration: &Declaration) -> impl Iterator<Item = (&FieldDeclaration,
     tagged.into_iter()
 }
 
-/// The versions in which a field stands in its struct's sequence: those before it became a tagged field.
+/// Returns the versions in which a field is encoded as a regular, untagged field: its versions before it became
+/// a tagged field.
 fn untagged_versions(field: &FieldDeclaration) -> Versions {
     match field.tag {
         Some((_, tagged)) => {
@@ -306,7 +311,8 @@ fn untagged_versions(field: &FieldDeclaration) -> Versions {
     }
 }
 
-/// A test for `format.version`; none if it is always true.
+/// Generates the expression that tests whether `format.version` is in the given range. Returns `None` if the
+/// range contains every version.
 fn condition(Versions { min, max }: Versions) -> Option<TokenStream> {
     match (min, max) {
         (0, i16::MAX) => None,
@@ -328,6 +334,7 @@ fn default_value(field: &FieldDeclaration) -> TokenStream {
     }
 }
 
+/// Returns the name of the local variable that holds the field's value in the generated decoder.
 fn local(field: &FieldDeclaration) -> proc_macro2::Ident {
     format_ident!("field_{}", field.name)
 }

@@ -1,7 +1,8 @@
-//! The derive macro behind `highwater-protocol`'s message declarations.
+//! The derive macro for the message declarations of `highwater-protocol`.
 //!
-//! `#[derive(Message)]` turns a struct with `#[kafka(..)]` attributes into everything that the wire needs of it:
-//! reading, writing, the least size, the schema and the defaults. The attributes are listed at the trait `Message`.
+//! For a struct with `#[kafka(..)]` attributes, `#[derive(Message)]` generates the decoder, the encoder, the
+//! minimum encoded size, the schema and the default values. The documentation of the `Message` trait lists the
+//! attributes.
 
 mod attributes;
 mod generate;
@@ -9,7 +10,8 @@ mod generate;
 use proc_macro::TokenStream;
 use syn::parse_macro_input;
 
-/// Implements `Default`, `Field` and `Nullable`; `Message` if versions are given; `Request` if a key is given.
+/// Derives `Default`, `Field` and `Nullable`. Also derives `Message` if the struct has a `versions` attribute,
+/// and `Request` if it has a `key` attribute.
 #[proc_macro_derive(Message, attributes(kafka))]
 pub fn derive_message(input: TokenStream) -> TokenStream {
     let input = parse_macro_input!(input as syn::DeriveInput);

@@ -1,4 +1,4 @@
-//! A whole frame, as it comes from a connection.
+//! Fuzzes the decoding of a complete request frame, as received from a connection.
 #![no_main]
 
 use bytes::Bytes;

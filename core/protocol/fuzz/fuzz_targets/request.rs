@@ -1,6 +1,6 @@
-//! The body of one API's request, the API being the one that the binary is named for. The first byte of the input
-//! chooses the version. What is read must be written and read again as the same, which is compared as bytes: two
-//! quotas that are not a number are not equal.
+//! Fuzzes the request body of the API after which the binary is named. The first byte of the input selects the
+//! version. A decoded request must survive encoding and decoding unchanged. The comparison uses the encoded
+//! bytes, because two NaN quota values are not equal.
 #![no_main]
 
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use highwater_protocol::messages::*;
 use highwater_protocol::{ApiKey, Request};
 use libfuzzer_sys::fuzz_target;
 
-/// `JoinGroup` is fuzzed by the binary `join_group`.
+/// Returns whether this binary fuzzes the API `key`. For example, the binary `join_group` fuzzes `JoinGroup`.
 fn is_fuzzed(key: ApiKey) -> bool {
     key.name().to_lowercase() == env!("CARGO_BIN_NAME").replace('_', "")
 }
@@ -18,9 +18,9 @@ fn check<R: Request>(version: u8, body: &Bytes) {
     let version = versions[usize::from(version) % versions.len()];
     if let Ok(message) = R::from_bytes(body, version) {
         let write =
-            |message: R| message.to_bytes(version).expect("what was read in a version can be written in it");
+            |message: R| message.to_bytes(version).expect("a decoded request can be encoded in the same version");
         let once = write(message);
-        let twice = write(R::from_bytes(&once, version).expect("what was written is read"));
+        let twice = write(R::from_bytes(&once, version).expect("an encoded request can be decoded"));
         assert_eq!(once, twice);
     }
 }

@@ -1,4 +1,5 @@
-//! Reads a source's ACLs, and adds those of `promote --fence`.
+//! Reads the ACLs of a mirror's source cluster, and creates the ACLs with which `promote --fence` denies writes
+//! there.
 
 use super::catalog::lacks_on_cluster;
 use super::{Source, refused};
@@ -14,30 +15,33 @@ use highwater_protocol::messages::{
     AclCreation, CreateAclsRequest, DescribeAclsRequest, DescribeTransactionsRequest,
 };
 
-/// In a filter of ACLs, this stands for any value.
+/// The value that matches anything in the enum fields of a DescribeAcls filter.
 const ANY: i8 = 1;
 
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
-/// A name that no ACL is likely to have.
+/// A resource name that is unlikely to have an ACL. Used to probe the source's permissions.
 const UNUSED_NAME: &str = "0-highwater-mirror-check";
 
-/// Who may use a resource that has no ACL.
+/// Which principals a cluster allows to use a resource that has no ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultAccess {
-    /// The cluster has no authorizer.
+    /// The cluster has no authorizer, so it allows every request.
     NoAuthorizer,
-    /// Everybody.
+    /// Every principal may use a resource that has no ACL.
     Open,
-    /// Only super users.
+    /// Only super users may use a resource that has no ACL.
     Closed,
-    /// Kafka hides the value of the setting, and this user gets in. So it is open, or this user is a super user.
+    /// The broker hides `allow.everyone.if.no.acl.found`, and the client's user may access a resource that has
+    /// no ACL. Either access is open, or this user is a super user.
     OpenOrSuperUser,
-    /// Nothing tells.
+    /// The default access could not be determined, either from the broker's setting or by a probe.
     Unknown,
 }
 
+/// The result of a DescribeAcls request to the source.
 enum Acls {
+    /// The ACLs that were read, and a finding for each ACL that cannot be copied.
     Read(SortedSet<Acl>, Vec<Finding>),
     NoAuthorizer,
     Denied,
@@ -115,7 +119,9 @@ impl Source {
         Ok(())
     }
 
-    /// Whoever may describe the cluster is told of all groups, and then learns which of them it may not read.
+    /// Adds a finding that groups may be hidden if the mirror's user may not describe the source cluster. With
+    /// that permission, ListGroups returns all groups, and the mirror then detects the groups that it may not
+    /// read.
     pub(super) async fn note_hidden_groups(&self, catalog: &mut Catalog) -> Result<(), SourceError> {
         if matches!(self.acls_named(Some(UNUSED_NAME)).await?, Acls::Denied) {
             let sentence = "The source hides the groups that the mirror's user may not describe, because that user lacks the \
@@ -125,7 +131,8 @@ impl Source {
         Ok(())
     }
 
-    /// What `allow.everyone.if.no.acl.found` says in this cluster, as far as a client can tell.
+    /// Determines the effective value of `allow.everyone.if.no.acl.found` in this cluster, from the broker's
+    /// setting or else by probing a resource that has no ACL.
     pub async fn default_access(&self) -> Result<DefaultAccess, SourceError> {
         let acls = match self.acls().await? {
             Acls::NoAuthorizer => return Ok(DefaultAccess::NoAuthorizer),
@@ -137,7 +144,7 @@ impl Source {
             acls.as_ref().is_some_and(|acls| !acls.iter().any(covers))
         };
         let probed = self.metadata(Some(&[UNUSED_NAME.to_owned()]), false).await?;
-        // Many clusters have an ACL for all topics, and few have one for all transactional ids.
+        // Many clusters have a wildcard ACL for topics, but few have one for transactional ids.
         let gets_in = if has_no_acl(ResourceType::Topic) {
             Some(probed.topics.iter().all(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed))
         } else if has_no_acl(ResourceType::TransactionalId) {
@@ -154,20 +161,23 @@ impl Source {
         })
     }
 
-    /// Any broker checks the permission before it looks for the coordinator. `None` before Kafka 3.0 (KIP-664).
+    /// Returns whether the client's user may describe the transactional id `id`. Any broker will do, because it
+    /// checks the permission before it looks up the coordinator. Returns `None` if the request fails, as it
+    /// does before Kafka 3.0 (KIP-664).
     async fn may_describe_transaction(&self, id: &str) -> Option<bool> {
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
         let answer = self.send(&request).await.ok()?;
         Some(answer.transaction_states.first()?.error_code != ErrorCode::TransactionalIdAuthorizationFailed)
     }
 
-    /// Denies everybody to write to these topics. Super users still can.
+    /// Creates ACLs at the source that deny all principals writes to `topics`. Super users can still write.
     pub async fn fence(&self, topics: &[String]) -> Result<(), SourceError> {
         let failed = |why: &str| format!("Writes at the source cannot be denied: {why}");
-        // Without an authorizer or the right to see ACLs, the source refuses the new ones and says why.
+        // If the source has no authorizer or the user may not describe ACLs, skip this check: CreateAcls then
+        // fails with the reason.
         if let Acls::Read(acls, _) = self.acls().await? {
-            // A topic without an ACL is either open to everybody, which its first ACL would end for readers and for the mirror, or
-            // only super users write to it, whom no ACL stops.
+            // A topic without an ACL cannot be fenced. If it is open to everybody, its first ACL would lock out
+            // its consumers and the mirror. Otherwise only super users write to it, and no ACL stops them.
             if let Some(topic) = topics.iter().find(|topic| !acls.iter().any(|acl| covers_topic(acl, topic)))
             {
                 return Err(SourceError::Unusable(failed(&format!(

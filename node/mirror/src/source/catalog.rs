@@ -1,4 +1,5 @@
-//! Reads a source's topics, the settings of topics and groups, and its quotas.
+//! Reads the catalog of a mirror's source cluster: its topics, the settings of topics and groups, and its
+//! quotas.
 
 use super::{Source, refused};
 use futures_util::future::{join, join_all};
@@ -19,11 +20,12 @@ use highwater_protocol::messages::{
     ListConfigResourcesRequest, MetadataResponseTopic,
 };
 
-/// So many resources are described by one request, and so many such requests are under way.
+/// The maximum number of resources in one DescribeConfigs request.
 const DESCRIBED_MAX: usize = 500;
+/// The maximum number of concurrent DescribeConfigs requests.
 const REQUESTS_AT_ONCE: usize = 4;
 
-/// From this version ListConfigResources can list groups (KIP-1142, Kafka 4.1).
+/// The first version of ListConfigResources that can list groups (KIP-1142, Kafka 4.1).
 const GROUPS_LISTED_SINCE: i16 = 1;
 
 fn lacks(right: &str, topic: &str) -> Finding {
@@ -42,7 +44,8 @@ pub(super) fn lacks_on_cluster(right: &str, what: &str) -> Finding {
 }
 
 impl Source {
-    /// Reads all that is selected. The topics in `copies` are read even if they are not.
+    /// Reads the topics, settings, ACLs and quotas that `selection` includes. The topics in `copied_topics` are
+    /// read even if they are not selected.
     pub async fn catalog(
         &self,
         selection: &Selection,
@@ -51,7 +54,8 @@ impl Source {
         self.catalog_after(selection, copies, &Catalog::default(), &SortedSet::new()).await
     }
 
-    /// The same, but a topic of the `last` catalog keeps its settings, unless it is in `reread`. Settings are most of the bytes.
+    /// Reads the source's catalog like [`Self::catalog`], but reuses the topic settings in `previous`, except
+    /// for the topics in `reread`. Topic settings make up most of the response bytes.
     pub async fn catalog_after(
         &self,
         selection: &Selection,
@@ -88,7 +92,7 @@ impl Source {
         })
     }
 
-    /// A catalog with nothing but the topics, without their settings.
+    /// Reads a catalog that contains only the selected topics and `copied_topics`, without their settings.
     pub async fn topics(
         &self,
         selection: &Selection,
@@ -124,7 +128,8 @@ impl Source {
         Ok(catalog)
     }
 
-    /// A topic whose settings cannot be read leaves the catalog.
+    /// Fills in the settings of the topics in `catalog`, from `previous` or from the source. A topic whose
+    /// settings cannot be read is removed from the catalog and reported in a finding.
     async fn add_settings(
         &self,
         catalog: &mut Catalog,
@@ -155,7 +160,7 @@ impl Source {
                     catalog.missing_rights.push(lacks("describe-configs", &topic.name));
                     continue;
                 }
-                // It was deleted a moment ago, or this broker has not heard of it yet.
+                // The topic has just been deleted, or is so new that this broker does not know it yet.
                 Some(result) if result.error_code == ErrorCode::UnknownTopicOrPartition => {
                     (Verdict::Pending, result.error_code)
                 }
@@ -172,7 +177,8 @@ impl Source {
         Ok(())
     }
 
-    /// The settings of resources of one type, by their names.
+    /// Sends DescribeConfigs for the resources of one type that are listed in `names`. Returns the results by
+    /// resource name.
     async fn describe(
         &self,
         kind: i8,
@@ -198,7 +204,8 @@ impl Source {
         Ok(described)
     }
 
-    /// A setting of one of the brokers that the last metadata have named. `None` if it does not tell.
+    /// Reads the setting `name` from one of the brokers in the latest metadata. Returns `None` if the request
+    /// fails or the broker does not report a value.
     pub async fn broker_setting(&self, name: &str) -> Option<String> {
         let broker = self.cluster.brokers().into_keys().next()?;
         let resources = vec![DescribeConfigsResource {
@@ -288,9 +295,9 @@ impl Source {
     }
 }
 
-/// Adds a topic that the mirror copies, or says why it cannot.
+/// Adds a selected topic to `catalog`, or adds a finding that explains why the mirror cannot copy the topic.
 fn add_topic(catalog: &mut Catalog, name: String, topic: &MetadataResponseTopic) {
-    // The field is negative if the source does not say.
+    // The field is negative if the source does not report the authorized operations.
     let rights = topic.topic_authorized_operations;
     let may_read = rights < 0 || rights & (1 << Operation::Read as i8) != 0;
     match topic.error_code {

@@ -1,4 +1,4 @@
-//! Reads the committed offsets of a source's groups.
+//! Reads the committed offsets of the consumer groups and share groups in a mirror's source cluster.
 
 use super::{Source, TopicEnds};
 use futures_util::future::join_all;
@@ -19,38 +19,40 @@ use highwater_protocol::messages::{
     OffsetFetchRequestGroup, OffsetFetchResponse,
 };
 
-/// From this version OffsetFetch takes several groups (KIP-709), and up to the other one it names topics by their names.
+/// The first version of OffsetFetch that accepts several groups in one request (KIP-709).
 const BATCHED_SINCE: i16 = 8;
+/// The last version of OffsetFetch that identifies topics by name.
 const BY_NAME_UNTIL: i16 = 9;
 const GROUPS_AT_ONCE_MAX: usize = 100;
 
-/// The groups of a source.
+/// The groups of a mirror's source cluster, with their offsets.
 #[derive(Clone, Debug, Default)]
 pub struct SourceGroups {
-    /// The selected groups that were read, by id.
+    /// The selected groups whose offsets were read, sorted by group id.
     pub groups: Vec<SourceGroup>,
-    /// Those that could not be read, and those that are left out.
+    /// Findings about the groups that could not be read or that the selection excludes.
     pub findings: Vec<Finding>,
 }
 
-/// What one broker has told.
+/// The groups and errors collected from the responses of one or more source brokers.
 #[derive(Default)]
 struct Found {
     groups: Vec<SourceGroup>,
-    /// The groups whose offsets it has refused.
+    /// The id and error code of each group whose offsets could not be read.
     refused: Vec<(String, ErrorCode)>,
     excluded: Vec<String>,
 }
 
-/// One offset in an answer: topic, partition, offset, metadata, error.
+/// One partition's entry in an offset response: topic, partition, offset, metadata and error code.
 type Answered = (String, i32, i64, Option<String>, ErrorCode);
 
 impl Source {
-    /// The offsets of the selected groups. With `are_stable`, an offset that an open transaction may replace is left out, and its
-    /// topic is named.
+    /// Reads the offsets of the selected groups. With `require_stable`, an offset that an open transaction may
+    /// replace is omitted, and its topic is listed in the group's `unstable_topics`.
     ///
-    /// A list hides groups for many reasons. So the `known` ones, each with whether it is a share group, are asked for by name if no
-    /// broker lists them: only their coordinators can say that they are gone.
+    /// ListGroups can omit a group for many reasons, and only the coordinator can confirm that a group was
+    /// deleted. So each group in `known_groups` (its id, and whether it is a share group) that no broker lists
+    /// is requested by id.
     pub async fn groups(
         &self,
         selection: &Selection,
@@ -60,7 +62,8 @@ impl Source {
         let metadata = self.metadata(Some(&[OFFSETS.name.to_owned()]), false).await?;
         let brokers = Vec::from_iter(metadata.brokers.iter().map(|broker| BrokerId(broker.node_id)));
         let mut findings = Vec::new();
-        // No broker lists the groups of such a partition, and none says so.
+        // If a partition of the offsets topic has no leader, no broker lists its groups, and no broker reports
+        // an error.
         if metadata.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0)
         {
             findings.push(Finding::new(Verdict::Unknown, "Some groups have no coordinator at the source."));
@@ -118,7 +121,8 @@ impl Source {
         Ok(found)
     }
 
-    /// Asks every broker. All but one answer that they are not the coordinator.
+    /// Reads the offsets of groups that ListGroups omitted. Queries every broker; all except a group's
+    /// coordinator respond with `NOT_COORDINATOR`.
     async fn unlisted_groups(
         &self,
         brokers: &[BrokerId],
@@ -141,6 +145,7 @@ impl Source {
     }
 }
 
+/// Reads the offsets of `groups` (each an id, and whether it is a share group) from one broker.
 async fn read_groups(
     source: &Source,
     connection: &Connection,
@@ -195,7 +200,8 @@ async fn read_share_groups(
     let topics = answer.groups.iter().flat_map(|group| &group.topics);
     let topics = Vec::from_iter(SortedSet::from_iter(topics.map(|topic| topic.topic_name.clone())));
     let mut ends = TopicEnds::new();
-    // The ends have to be older than the lags. Without ends the start offsets count, which skip no record either.
+    // The end offsets must be older than the lags, so describe the groups again after reading them. Without end
+    // offsets the groups resume at their start offsets, which also skips no record.
     if !topics.is_empty()
         && let Ok(known) = source.ends(&topics).await
     {
@@ -222,8 +228,9 @@ async fn read_share_groups(
     Ok(())
 }
 
-/// Where a share group goes on. Kafka's start offset trails the group by its last acknowledgement, while its lag is exact. So a group
-/// without lag goes on at an end that the partition had before.
+/// Returns the offset at which a share group resumes in a partition. Kafka's start offset trails the group's
+/// last acknowledgement, whereas its lag is exact. So a group without lag resumes at the last stable offset in
+/// `ends`, which must have been read before the lag.
 fn share_start(described: &DescribeShareGroupOffsetsResponsePartition, ends: Option<&SourceEnds>) -> i64 {
     let index = usize::try_from(described.partition_index).ok();
     match ends.zip(index).and_then(|(ends, index)| ends.partitions.get(index)) {
@@ -234,7 +241,8 @@ fn share_start(described: &DescribeShareGroupOffsetsResponsePartition, ends: Opt
     }
 }
 
-/// How many offsets behind [`share_start`] a share group may have acknowledged: all that are not in its lag.
+/// Returns how many offsets after [`share_resume_offset`] a share group may already have acknowledged: all
+/// offsets up to the end that its lag does not count.
 fn share_acknowledged(
     described: &DescribeShareGroupOffsetsResponsePartition,
     ends: Option<&SourceEnds>,
@@ -284,7 +292,8 @@ impl Found {
         findings
     }
 
-    /// Takes an answer. Before [`BATCHED_SINCE`] it is for the group `first`.
+    /// Adds the groups of an OffsetFetch response. Before [`BATCHED_VERSION_MIN`] the response has no group id
+    /// and covers only `first_group_id`.
     fn take_offsets(&mut self, version: i16, first: &str, answer: OffsetFetchResponse) {
         if version < BATCHED_SINCE {
             let mut offsets = Vec::new();
@@ -326,6 +335,8 @@ impl Found {
         }
     }
 
+    /// Adds `group` with its `offsets`, or records the group as rejected if it or one of its partitions has an
+    /// unexpected error.
     fn take(&mut self, mut group: SourceGroup, mut error: ErrorCode, offsets: Vec<Answered>) {
         for (topic, partition, offset, metadata, code) in offsets {
             match code {
@@ -334,7 +345,7 @@ impl Found {
                     group.offsets.push(SourceOffset { topic, partition, offset: Offset(offset), metadata });
                 }
                 ErrorCode::UnstableOffsetCommit => group.unstable_topics.push(topic),
-                // No offset, or one of a topic that the mirror does not copy.
+                // The partition has no committed offset, or belongs to a topic that the mirror does not copy.
                 ErrorCode::None
                 | ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::UnknownTopicOrPartition => {}
@@ -342,7 +353,7 @@ impl Found {
             }
         }
         match error {
-            // A group that was deleted has no offsets.
+            // A deleted group counts as a group without offsets.
             ErrorCode::None | ErrorCode::GroupIdNotFound => self.groups.push(group),
             code => self.refused.push((group.id, code)),
         }

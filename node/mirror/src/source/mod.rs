@@ -1,7 +1,8 @@
-//! A client of a mirror's source. Nodes use it, and so do `mirror check` and `mirror verify`.
+//! The Kafka client for a mirror's source cluster. Nodes use it, and so do the commands `mirror check` and
+//! `mirror verify`.
 //!
-//! Each request has `request.timeout.ms` for its answer, and brokers are asked side by side. A request that fails is repeated only
-//! for a moment.
+//! Each request times out after `request.timeout.ms`, and requests to different brokers run concurrently. A
+//! failed request is retried only briefly.
 
 mod acls;
 mod catalog;
@@ -31,40 +32,43 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The setting of a client that says how long a request may take.
+/// The name of the client setting that limits how long a request may take.
 pub const REQUEST_TIMEOUT: &str = "request.timeout.ms";
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
-/// For how long a request is repeated whose connection has failed. Whoever has typed a wrong address waits for that.
+/// How long [`SourceClient::send`] retries a request after retriable errors, such as a failed connection. The
+/// limit is short because a user who mistypes an address waits this long for the error.
 const RETRY_TIME: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The last version of Fetch that names topics by their names.
+/// The last version of Fetch that identifies topics by name instead of by id.
 const FETCH_BY_NAME: i16 = 12;
-/// Kafka's time for the end of a log.
+/// The ListOffsets timestamp that requests the latest offset of a partition.
 const LATEST: i64 = -1;
 
-/// The ends of topics by their names, or why a topic has none.
+/// Maps each topic name to the end offsets of the topic's partitions at the source, or to the reason why they
+/// are unavailable.
 pub type TopicEnds = SortedMap<String, Result<SourceEnds, NoEnds>>;
 
-/// Why the source does not tell where a topic ends.
+/// The reason why the source cluster did not report a topic's end offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoEnds {
-    /// It has no such topic.
+    /// The topic does not exist at the source.
     Deleted,
-    /// The mirror's user may not describe the topic.
+    /// The mirror's user lacks the describe permission on the topic.
     Denied,
-    /// No leader of this partition has answered.
+    /// No leader reported the end offsets of the partition with this index.
     NoLeader(usize),
-    /// The topic's metadata have another error.
+    /// The Metadata response has another error code for the topic.
     Refused(ErrorCode),
 }
 
 impl NoEnds {
-    /// The error of whoever needs the ends of this topic.
+    /// Converts this error into the [`SourceError`] for an operation that needs the end offsets of `topic`.
     pub(crate) fn error(self, topic: &str) -> SourceError {
         let why = format!("{topic}: {}", self.cause());
-        // A broker may not have heard of a new topic yet. If it is gone, its partitions stop.
+        // `Deleted` counts as temporary, because a broker may not know a new topic yet. If the topic really was
+        // deleted, the mirror stops its partitions.
         if self == Self::Denied { SourceError::Denied(why) } else { SourceError::Unavailable(why) }
     }
 
@@ -78,24 +82,27 @@ impl NoEnds {
     }
 }
 
-/// See the [module](self). Clones share their connections.
+/// The client through which a mirror reads its source cluster; see the [module documentation](self). Clones
+/// share their connections.
 #[derive(Clone, Debug)]
 pub struct Source {
     cluster: Cluster<SourceDial>,
-    /// For readers that fetch each partition by itself.
+    /// Lets a fetch that the source's quota has starved run alone. For readers that send a separate fetch for
+    /// each partition.
     pub turns: Turns,
 }
 
 impl Source {
-    /// A client that connects when it is first used. `bootstrap` has `host:port`, separated by commas. Of the client's `settings`
-    /// it takes [`REQUEST_TIMEOUT`].
+    /// Creates a client that connects on first use. `bootstrap` is a comma-separated list of `host:port`. Only
+    /// [`REQUEST_TIMEOUT`] is read from `settings`.
     pub fn new(dial: SourceDial, bootstrap: &str, settings: &ConfigMap) -> Result<Self, SourceError> {
         let request_max = request_timeout(settings)?;
         let client = ClientOptions {
             client_id: "highwater-mirror".into(),
             connect_max: CONNECT_TIME.max(request_max / 6),
             request_max,
-            // A batch that is too large for us has to arrive, or it would end the connection of all partitions.
+            // The client must be able to receive a batch that is too large to copy. Otherwise that batch would
+            // close the connection that all partitions share.
             response_bytes_max: 5 * BATCH_BYTES_MAX,
             ..ClientOptions::default()
         };
@@ -107,7 +114,7 @@ impl Source {
         })
     }
 
-    /// Sends a request to any broker.
+    /// Sends a request to any broker of the source, and retries briefly after retriable errors.
     pub async fn send<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
         let begun = Instant::now();
         loop {
@@ -120,18 +127,19 @@ impl Source {
         }
     }
 
-    /// The client itself, for other requests.
+    /// Returns the underlying cluster client, for requests that this type has no method for.
     pub const fn cluster(&self) -> &Cluster<SourceDial> {
         &self.cluster
     }
 
-    /// An error of a request to any broker.
+    /// Converts the error of a request that was sent to any broker into a [`SourceError`] that names the
+    /// bootstrap addresses.
     pub fn explain(&self, error: &ClientError) -> SourceError {
         let addresses = Vec::from_iter(self.cluster.bootstrap().iter().map(ToString::to_string));
         explain(&addresses.join(","), error)
     }
 
-    /// An error of a request to one broker.
+    /// Converts the error of a request to `broker` into a [`SourceError`] that names this broker.
     pub fn explain_at(&self, broker: BrokerId, error: &ClientError) -> SourceError {
         match self.cluster.brokers().get(&broker) {
             Some(address) => explain(&format!("broker {broker} at {address}"), error),
@@ -143,13 +151,13 @@ impl Source {
         self.cluster.broker(broker).await.map_err(|error| self.explain_at(broker, &error))
     }
 
-    /// The metadata of these topics, or of all. It never creates one.
+    /// Requests the metadata of `topics`, or of all topics for `None`. Never auto-creates a topic.
     pub async fn metadata(
         &self,
         topics: Option<&[String]>,
         with_rights: bool,
     ) -> Result<MetadataResponse, SourceError> {
-        // This teaches the client where the brokers are.
+        // The refresh updates the client's broker addresses.
         self.cluster.refresh(Some(&[])).await.map_err(|error| self.explain(&error))?;
         let named = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let request = MetadataRequest {
@@ -167,7 +175,7 @@ impl Source {
         Ok(answer)
     }
 
-    /// Sends two ListOffsets to one broker, in this order.
+    /// Sends two ListOffsets requests to `broker`, the second after the first has completed.
     pub async fn list_offsets(
         &self,
         broker: BrokerId,
@@ -178,7 +186,8 @@ impl Source {
         answers.await.map_err(|error| self.explain_at(broker, &error))
     }
 
-    /// Fetches from one broker. Topics without ids need a version that names them.
+    /// Sends a Fetch request to `broker`. If `has_ids` is false, the topics have no ids, so the request uses a
+    /// version that identifies topics by name.
     pub async fn fetch(
         &self,
         broker: BrokerId,
@@ -194,7 +203,7 @@ impl Source {
         answer.await.map_err(|error| self.explain_at(broker, &error))
     }
 
-    /// The high watermarks and last stable offsets of these topics, from their leaders.
+    /// Requests the high watermarks and last stable offsets of `topics` from the partition leaders.
     pub async fn ends(&self, topics: &[String]) -> Result<TopicEnds, SourceError> {
         let (mut ends, by_leader) = leaders(self.metadata(Some(topics), false).await?);
         let ask = |(leader, request): (BrokerId, ListOffsetsRequest)| async move {
@@ -218,7 +227,8 @@ impl Source {
     }
 }
 
-/// The time that a client's settings give each request.
+/// Parses [`REQUEST_TIMEOUT`] from a client's settings, or returns the default if it is unset. Fails for a
+/// value outside 1 to 600 seconds.
 pub fn request_timeout(settings: &ConfigMap) -> Result<Duration, SourceError> {
     let Some(text) = settings.get(REQUEST_TIMEOUT) else { return Ok(ClientOptions::default().request_max) };
     let ms = text.trim().parse().ok().filter(|ms| (1000..=600_000).contains(ms));
@@ -226,6 +236,8 @@ pub fn request_timeout(settings: &ConfigMap) -> Result<Duration, SourceError> {
     ms.map(Duration::from_millis).ok_or_else(wrong)
 }
 
+/// Converts a client error into a [`SourceError`] with a message for the operator. `peer` names the broker or
+/// operation that failed.
 fn explain(whom: &str, error: &ClientError) -> SourceError {
     let why = match error {
         ClientError::Io(io::ErrorKind::ConnectionRefused) => format!("{whom} refuses the connection"),
@@ -243,19 +255,21 @@ fn explain(whom: &str, error: &ClientError) -> SourceError {
     };
     match error {
         ClientError::Security(_) => SourceError::Denied(why),
-        // The brokers that it names may just have stopped.
+        // The brokers that the source advertises may just have stopped, so this error counts as temporary.
         ClientError::WrongAddress { .. } => SourceError::Unavailable(why),
         error if error.is_retriable() => SourceError::Unavailable(why),
         _ => SourceError::Unusable(why),
     }
 }
 
-/// An error code in an answer about `what`.
+/// Builds the [`SourceError`] for a response with the error `code`. `subject` names the data that could not be
+/// read, such as "ACLs".
 fn refused(what: &str, code: ErrorCode) -> SourceError {
     explain(&format!("the source's {what} cannot be read"), &ClientError::kafka(code))
 }
 
-/// The topics with unknown ends, and for each leader the request for those.
+/// Returns the topics of `metadata` with placeholder end offsets (-1), and for each leader the ListOffsets
+/// request that obtains the real offsets.
 fn leaders(metadata: MetadataResponse) -> (TopicEnds, SortedMap<BrokerId, ListOffsetsRequest>) {
     let (mut ends, mut by_leader) = (TopicEnds::new(), SortedMap::new());
     for mut topic in metadata.topics {
@@ -300,6 +314,8 @@ fn leaders(metadata: MetadataResponse) -> (TopicEnds, SortedMap<BrokerId, ListOf
     (ends, by_leader)
 }
 
+/// Stores each offset of a ListOffsets response in the `field` of its partition in `ends`. Skips partitions
+/// with errors.
 fn take_offsets(ends: &mut TopicEnds, answer: ListOffsetsResponse, field: fn(&mut SourceEnd) -> &mut Offset) {
     for topic in answer.topics {
         let Some(Ok(known)) = ends.get_mut(&topic.name) else { continue };

@@ -1,16 +1,19 @@
-//! Fetches that share a quota at the source.
+//! Prevents starvation among fetches that share a quota at a mirror's source cluster.
 //!
-//! Kafka sends nothing if an answer would exceed the quota. So small fetches that use it up starve a large batch for as long as they go on.
+//! Kafka returns no records if a response would exceed the quota. So small fetches that use up the quota can
+//! starve the fetch of a large batch indefinitely.
 
 use std::sync::Arc;
 use tokio::sync::RwLock;
 
-/// Clones share their turns.
+/// A gate that lets fetches run concurrently, but gives a starved fetch exclusive use of the source's quota.
+/// Clones share the gate.
 #[derive(Clone, Debug, Default)]
 pub struct Turns(Arc<RwLock<()>>);
 
 impl Turns {
-    /// Fetches beside the others. If that starves, it fetches once more while the others wait.
+    /// Runs `fetch` concurrently with other fetches. If `has_starved` is true for the result, runs `fetch` once
+    /// more while all other fetches wait.
     pub async fn take<T, F: Future<Output = T>>(
         &self,
         fetch: impl Fn() -> F,
