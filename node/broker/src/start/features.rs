@@ -1,7 +1,8 @@
-//! The features of KIP-584 that this release knows, and their finalized levels.
+//! The features (KIP-584) that this release supports, and the levels that a new cluster finalizes.
 //!
-//! `metadata.version` names the level of Kafka whose clients' behaviour we follow; tools print it, clients of ours do
-//! not depend on it. The others are told once they are implemented.
+//! `metadata.version` names the Kafka version whose client-visible behaviour Highwater follows. Tools print it,
+//! but Highwater's clients do not depend on it. The other features are advertised only once they are
+//! implemented.
 
 use crate::config::Roles;
 use highwater_core::metadata::voting::OBSERVES_ONLY;
@@ -11,23 +12,26 @@ use highwater_core::metadata::{
 use highwater_protocol::Features;
 use highwater_protocol::messages::{FinalizedFeatureKey, SupportedFeatureKey};
 
-/// Kafka's 4.3-IV0.
+/// The `metadata.version` level that corresponds to Kafka's 4.3-IV0.
 const METADATA_VERSION: i16 = 30;
 
-/// The feature of share groups (KIP-932), which brokers speak about with each other.
+/// The name of the feature that enables share groups (KIP-932), which need additional messages between brokers.
 pub const SHARE_VERSION: &str = "share.version";
 
-/// The feature of transactions. At level 0 there are none, because older nodes write no markers. At level 2 clients that can
-/// take a new epoch for each transaction (KIP-890).
+/// The name of the feature that enables transactions. Level 0 disables them, because older nodes do not write
+/// transaction markers. At level 2, clients that support KIP-890 use a new producer epoch for each transaction.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// The feature of consumer groups (KIP-848), whose records older nodes pass over.
+/// The name of the feature that enables consumer groups (KIP-848). Older nodes skip the records of these
+/// groups.
 pub const GROUP_VERSION: &str = "group.version";
 
-/// The same for streams groups (KIP-1071).
+/// The name of the feature that enables streams groups (KIP-1071). Older nodes skip the records of these
+/// groups.
 pub const STREAMS_VERSION: &str = "streams.version";
 
-/// What a new cluster begins with. One that is there is given newer levels by its operator, once all its nodes know them.
+/// The feature levels that a new cluster starts with. In an existing cluster, the operator raises the levels
+/// once all nodes support them.
 pub(crate) const FINALIZED: &[(&str, i16)] = &[
     ("metadata.version", METADATA_VERSION),
     (FORMAT_FEATURE, FORMAT_NEWEST),
@@ -37,7 +41,7 @@ pub(crate) const FINALIZED: &[(&str, i16)] = &[
     (STREAMS_VERSION, 1),
 ];
 
-/// The range of each feature that this release can serve.
+/// The features that this release supports, as `(name, minimum level, maximum level)`.
 const SUPPORTED: &[(&str, i16, i16)] = &[
     ("metadata.version", 7, METADATA_VERSION),
     (FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_NEWEST),
@@ -47,14 +51,15 @@ const SUPPORTED: &[(&str, i16, i16)] = &[
     (STREAMS_VERSION, 0, 1),
 ];
 
-/// What this node can serve, as it announces itself to the controller.
+/// Returns the feature ranges that this node announces to the controller. They include pseudo-features that
+/// report whether the node is only an observer of the quorum, and whether it checks ACLs.
 pub fn supported(roles: Roles, checks_acls: bool) -> Vec<FeatureRange> {
     let observes = (!roles.controller).then_some((OBSERVES_ONLY, 0, 0));
     let all = SUPPORTED.iter().copied().chain(observes).chain(checks_acls.then_some((CHECKS_ACLS, 0, 0)));
     all.map(|(name, min, max)| FeatureRange { name: name.to_owned(), min, max }).collect()
 }
 
-/// What ApiVersions tells.
+/// Returns the supported and the finalized features for an ApiVersions response.
 pub fn of(image: &MetadataImage) -> Features {
     let supported = SUPPORTED.iter().map(|(name, min, max)| SupportedFeatureKey {
         name: (*name).to_owned(),

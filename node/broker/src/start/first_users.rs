@@ -1,11 +1,13 @@
-//! Gives a cluster its first SCRAM users, without which nobody could log in to add one.
+//! Creates a cluster's initial SCRAM users from a static setting. Without them, no client could authenticate to
+//! add a user.
 
 use highwater_client::random_text;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::{Controller, Plan};
 use highwater_core::security::first_users::{SETTING, parse};
 
-/// Plans the users of the settings, if the cluster has never had any.
+/// Plans the metadata records that add the initial SCRAM users from the static settings. The plan is empty if
+/// the cluster has ever had a SCRAM user.
 pub(crate) fn plan(controller: &Controller, fixed: &ConfigMap) -> Plan<()> {
     let Some(text) = fixed.get(SETTING) else { return Plan { records: Vec::new(), response: () } };
     let users = || match parse(text, &random_text()) {
@@ -13,7 +15,7 @@ pub(crate) fn plan(controller: &Controller, fixed: &ConfigMap) -> Plan<()> {
             tracing::info!(passwords = users.len(), "adding the first SCRAM users of the cluster");
             users
         }
-        // `highwater serve` has checked it. A program that starts a broker may not have.
+        // `highwater serve` has already validated the setting, but a program that embeds a broker may not have.
         Err(error) => {
             tracing::error!("{SETTING} has no effect: {error}");
             Vec::new()

@@ -1,7 +1,8 @@
-//! How a node begins: its directory, who votes with it, its roles, and the cluster that it founds.
+//! The first phase of node startup: opens the data directory and the metadata log, validates the node's roles
+//! against the quorum, and bootstraps a new cluster if needed.
 //!
-//! Only an empty directory to which nobody was named founds one. What the others decide about a node that joins them
-//! is the registration's and the quorum's business.
+//! A node bootstraps a cluster on its own only if its data directory is empty and its configuration names no
+//! other node. The registration and quorum modules decide whether an existing cluster admits a node.
 
 use crate::controller::{ControllerSetup, InitialController, MetadataError, StartingController};
 use crate::peers::{MoveDoor, OpenPeers, Peers};
@@ -26,10 +27,10 @@ use highwater_core::transport::{LocalPeer, PEER_LISTENER, PeerAddress, PeerIdent
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings that can say where other nodes are told to connect.
+/// The settings that can define the peer address that this node advertises to other nodes.
 const ADVERTISING_SETTINGS: [&str; 2] = ["highwater.peer.advertised.listener", "controller.listener.names"];
 
-/// Everything that is there before a node is put together, and that may keep it from starting.
+/// The resources that are opened before a `Node` is assembled. A failure to open any of them aborts the start.
 pub(crate) struct Foundation {
     pub(crate) config: NodeSetup,
     pub(crate) clock: Clock,
@@ -38,13 +39,14 @@ pub(crate) struct Foundation {
     pub(crate) starting: StartingController,
     pub(crate) beginning: Beginning,
     pub(crate) peers: Arc<Peers>,
-    /// Whether nobody has told this node where the quorum is.
+    /// Whether this node knows no voter of the quorum, so that it must discover the controllers.
     pub(crate) knows_nobody: bool,
     pub(crate) seed: u64,
 }
 
 impl Foundation {
-    /// Opens the data directory, the metadata log and the door to other nodes.
+    /// Opens the data directory, the metadata log and the peer listener, and bootstraps the cluster if this
+    /// node is its only controller.
     pub(crate) fn lay(mut config: NodeSetup, platform: Platform, clock: Clock) -> Result<Self, StartError> {
         let now = clock.now();
         check_new(&config, &*platform.disk)?;
@@ -87,14 +89,14 @@ impl Foundation {
     }
 }
 
-/// Opens the data directory, or makes it.
+/// Opens the data directory, and creates it if it is missing.
 fn open_data_dir(
     config: &NodeSetup,
     disk: &Arc<dyn Disk>,
     broker: &BrokerConfig,
 ) -> Result<DataDir, DataDirError> {
     let context = LogContext::new(disk.clone(), config.open_files_max);
-    // Whoever cannot vote founds nothing.
+    // A node without the controller role cannot vote, so it never bootstraps a cluster.
     let founds = names_nobody(config) && config.roles.controller;
     DataDir::open(
         context,
@@ -112,12 +114,13 @@ fn open_data_dir(
     )
 }
 
-/// Whether the configuration says nothing of other nodes.
+/// Returns whether the configuration has neither initial controllers nor quorum bootstrap servers.
 const fn names_nobody(config: &NodeSetup) -> bool {
     config.initial_controllers.is_empty() && config.bootstrap_servers.is_empty()
 }
 
-/// Refuses to make a directory for a node that could never start on it.
+/// Fails if the data directory is new, the node lacks the controller role, and no controllers are configured.
+/// The node could never start on such a directory, so it must not be created.
 fn check_new(config: &NodeSetup, disk: &dyn Disk) -> Result<(), StartError> {
     let knows_nobody = names_nobody(config) && !config.roles.controller;
     if knows_nobody && read_owner(disk, &config.data_dir)?.is_none() {
@@ -134,7 +137,7 @@ fn nobody_named(config: &NodeSetup) -> StartError {
     ))
 }
 
-/// The controllers with which a directory was made.
+/// Returns the initial controllers that were stored in `meta.properties` when the data directory was created.
 fn remembered_controllers(data_dir: &DataDir) -> Result<Vec<InitialController>, DataDirError> {
     let named = data_dir.initial_controllers().unwrap_or_default();
     InitialController::split(named).map_err(|error| DataDirError::Foreign {
@@ -143,8 +146,9 @@ fn remembered_controllers(data_dir: &DataDir) -> Result<Vec<InitialController>, 
     })
 }
 
-/// Refuses a node that is named as one of several controllers, but has founded a cluster on a start without their names. It
-/// would look healthy, and take the records of whoever means the others.
+/// Fails if this node is configured as one of several initial controllers, but bootstrapped its own cluster in
+/// an earlier start without that setting. The node would look healthy, and accept records that were meant for
+/// the other cluster.
 fn check_named_controllers(
     config: &NodeSetup,
     data_dir: &DataDir,
@@ -167,10 +171,12 @@ fn check_named_controllers(
     )))
 }
 
-/// Tells an operator who wants a node to join others that its directory keeps it where it is.
+/// Logs a warning if `--initial-controllers` names only other nodes, but the data directory already belongs to
+/// a cluster whose only controller is this node. The option then has no effect.
 fn tell_of_others(config: &NodeSetup, starting: &StartingController) {
     let names_itself = config.initial_controllers.iter().any(|controller| controller.id == config.node_id);
-    // The survivor of a lost quorum still has the names of the lost voters, and its directory is all that is left.
+    // The survivor of a lost quorum is still configured with the lost voters, and its directory is the only
+    // remaining copy.
     let is_survivor = starting.image().owed_votes().next().is_some();
     let wants_to_join = starting.is_leading() && !names_itself && !is_survivor;
     if wants_to_join && let Some(cluster_id) = starting.image().cluster_id() {
@@ -182,7 +188,8 @@ fn tell_of_others(config: &NodeSetup, starting: &StartingController) {
     }
 }
 
-/// Whether a node with these roles can start on what its directory says of the quorum.
+/// Fails if a node without the controller role is a voter according to its data directory, or has no way to
+/// find a controller.
 fn check_roles(config: &NodeSetup, starting: &StartingController) -> Result<(), StartError> {
     if config.roles.controller {
         return Ok(());
@@ -206,27 +213,29 @@ fn check_roles(config: &NodeSetup, starting: &StartingController) -> Result<(), 
     if is_alone { Err(nobody_named(config)) } else { Ok(()) }
 }
 
-/// The id of a cluster that is founded in this run.
+/// Derives the id of a newly bootstrapped cluster from the node's random seed.
 pub(crate) fn new_cluster_id(seed: &[u8; 32]) -> String {
     let mut id = [0; 16];
     id.copy_from_slice(&seed[16..]);
     highwater_core::ids::TopicId(as_no_flag(id)).to_string()
 }
 
-/// The id, but for a bit without which a command line would not take its text for a flag: '-' is the digit 62.
+/// Clears the top bit of `id`, so that its base64 text never starts with '-' (digit 62), which a command line
+/// would parse as a flag.
 pub const fn as_no_flag(mut id: [u8; 16]) -> [u8; 16] {
     id[0] &= 0x7f;
     id
 }
 
-/// Where other nodes reach this one.
+/// Returns the endpoint at which other nodes reach this node, or `None` if it has no peer address.
 fn peer_endpoint(config: &NodeSetup) -> Option<Endpoint> {
     let PeerAddress { host, port } = config.peer_address.clone()?;
     Some(Endpoint { listener: PEER_LISTENER.to_owned(), host, port })
 }
 
-/// Listens where this node is listed, if its configuration leaves the place to the system: there the others look for it,
-/// after a restart of all nodes, too.
+/// Rebinds the peer listener to the address that the initial controllers or the metadata list for this node,
+/// unless the configuration fixes the address. Other nodes connect to the listed address, even after all nodes
+/// restart.
 fn listen_where_listed(
     config: &mut NodeSetup,
     starting: &StartingController,
@@ -235,7 +244,8 @@ fn listen_where_listed(
     let own = config.initial_controllers.iter().find(|controller| controller.id == config.node_id);
     let named = own.map(InitialController::address);
     let Some(mut move_door) = move_door else {
-        // It listens as it was told. Others reach it by the name that they know, if it was told no other.
+        // The listen address is configured. Unless an advertised address is configured too, advertise the name
+        // that the other nodes already know.
         let is_advertised = ADVERTISING_SETTINGS.iter().any(|name| config.fixed.contains_key(*name));
         let port = config.peer_address.as_ref().map(|at| at.port);
         if let Some(named) = named.filter(|named| !is_advertised && Some(named.port) == port) {
@@ -263,12 +273,12 @@ fn listen_where_listed(
         )));
     }
     if !starting.is_leading() {
-        tracing::warn!("{why}; it tells them where it is now, but name a place with --peer-listen HOST:PORT");
+        tracing::warn!("{why}; it announces its current address instead; set a fixed one with --peer-listen HOST:PORT");
     }
     Ok(())
 }
 
-/// The id of a data directory that is made in this run.
+/// Derives the id of a newly created data directory from the node's random seed.
 fn directory_id_of(seed: &[u8; 32]) -> DirectoryId {
     let mut id = [0; 16];
     for (at, byte) in id.iter_mut().enumerate() {
@@ -277,7 +287,7 @@ fn directory_id_of(seed: &[u8; 32]) -> DirectoryId {
     DirectoryId(id)
 }
 
-/// Opens the door to other nodes.
+/// Opens the transport to the other nodes of the cluster.
 fn open_peers(
     config: &NodeSetup,
     data_dir: &DataDir,
@@ -293,30 +303,32 @@ fn open_peers(
     Peers::open(open, local, control.clone(), tokio::runtime::Handle::current(), random)
 }
 
-/// The settings before any image is there to override them.
+/// Resolves the broker configuration from the static settings alone, for use before a metadata image with
+/// dynamic overrides exists.
 fn broker_config_of(fixed: &ConfigMap) -> BrokerConfig {
     let none = ConfigMap::new();
     BrokerConfig::resolve(&Layers { dynamic: &none, dynamic_default: &none, fixed })
 }
 
-/// How often the node says that it lives, and how long that holds.
+/// Returns the heartbeat interval and the lease duration for this broker's registration.
 pub fn lifecycle_config(broker: &BrokerConfig) -> LifecycleConfig {
     let limits = session_limits(broker);
     LifecycleConfig {
         heartbeat_interval: limits.heartbeat_interval.max(Duration::from_millis(1)),
-        // The shortest time that a broker has once it was heard.
+        // The shortest time for which the controller keeps a session alive after it received a heartbeat.
         lease: limits.refused_silence_max,
         ..LifecycleConfig::default()
     }
 }
 
-/// The name of this process.
+/// Returns the incarnation id of this process, built from the last known broker epoch and the random seed.
 fn incarnation(config: &NodeSetup, data_dir: &DataDir) -> [u8; 16] {
     let [.., a, b, c, d, e, f, g, h] = config.seed;
     registration::incarnation(data_dir.last_run().known_epoch, [a, b, c, d, e, f, g, h])
 }
 
-/// How this process begins: registered at once, if it is the cluster's only node.
+/// Builds the initial registration state of this process. If this node is the only voter, it also bootstraps
+/// the cluster if needed, and if it is the only node, it registers immediately.
 fn begin(
     config: &NodeSetup,
     data_dir: &DataDir,
@@ -326,7 +338,8 @@ fn begin(
     let rack = broker_config_of(&config.fixed).rack;
     let incarnation = incarnation(config, data_dir);
     let before = starting.image().broker(config.node_id).map(|registration| registration.epoch);
-    // Other brokers may have records that this one lost in a power cut. So beside them, the only voter registers as they do.
+    // Other brokers may have records that this broker lost in a power loss. If any exist, even the only voter
+    // registers in the normal way.
     let is_alone = starting.is_leading() && is_alone(starting.image(), config.node_id);
     let mut endpoints = config.endpoints.clone();
     endpoints.extend(peer_endpoint(config));
@@ -342,13 +355,14 @@ fn begin(
         rack,
         features,
         clean_stop_of: match is_alone {
-            // A directory of a release without broker epochs tells only whether it was closed in order.
+            // A directory from a release without broker epochs records only whether the shutdown was clean.
             true => data_dir.last_run().broker_epoch.or(before).filter(|_| data_dir.last_run().was_clean),
-            // A process that died while its machine went on has lost nothing either.
+            // A process that crashed while its machine kept running has lost no data either.
             false => data_dir.last_run().broker_epoch,
         },
     };
-    // A node alone is registered in the flush that its start needs anyway; others ask the active controller.
+    // A single node registers in the flush that its start needs anyway. Other nodes send a request to the
+    // active controller.
     let registration = Registration { id: config.node_id, incarnation, announced: announced.clone() };
     let epoch = match starting.is_leading() {
         true => found(config, data_dir, starting, now, is_alone.then_some(&registration))?,
@@ -359,7 +373,8 @@ fn begin(
     Ok(Beginning { id: registration.id, incarnation, announced, config, epoch, is_member })
 }
 
-/// Founds the cluster, if that is still to be done, and registers its only node if that is a broker.
+/// Bootstraps the cluster's metadata unless it exists already. If `only_node` is set and has the broker role,
+/// also registers that broker and returns its epoch.
 fn found(
     config: &NodeSetup,
     data_dir: &DataDir,
@@ -371,7 +386,7 @@ fn found(
     if starting.image().cluster_id().is_none() {
         tracing::info!(
             cluster_id,
-            "founded a new cluster, for nobody else was named; if a disk was lost that was part of one, \
+            "founded a new cluster, because no other node was named; if this node lost a disk that belonged to a cluster, \
              stop this node, empty its directory, and name the others with --initial-controllers"
         );
     }
@@ -407,7 +422,7 @@ mod tests {
             let id = as_no_flag([first; 16]);
             let text = highwater_core::ids::TopicId(id).to_string();
             assert!(!text.starts_with('-'), "{text}");
-            assert_eq!(&id[1..], &[first; 15], "all else is as drawn");
+            assert_eq!(&id[1..], &[first; 15], "the other bytes are unchanged");
         }
     }
 }

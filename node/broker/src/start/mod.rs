@@ -1,4 +1,4 @@
-//! How a node begins: its setup, the founding of a cluster, the features of this release.
+//! Node startup: the node's setup, the bootstrap of a new cluster, and the features that this release supports.
 
 pub mod features;
 pub(crate) mod first_users;

@@ -1,4 +1,4 @@
-//! What a node is started with, what it stands on, and why it does not start.
+//! The inputs for starting a node (`NodeSetup` and `Platform`), and the errors that prevent a start.
 
 use crate::config::Roles;
 use crate::controller::{InitialController, MetadataError};
@@ -14,59 +14,65 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a node is started with.
+/// The configuration with which a node starts.
 #[derive(Clone, Debug)]
 pub struct NodeSetup {
     /// This broker's id.
     pub node_id: BrokerId,
-    /// What it is to its cluster.
+    /// The node's roles in its cluster: broker, controller, or both.
     pub roles: Roles,
-    /// Where its data are.
+    /// The path of the data directory.
     pub data_dir: PathBuf,
-    /// The cluster's id if it is given, for a new directory to take and an old one to have.
+    /// The configured cluster id, if any. A new data directory adopts this id, and an existing one must match
+    /// it.
     pub cluster_id: Option<String>,
-    /// The controllers of the cluster that this node founds or joins (KIP-853); none if it founds one alone, or knows
-    /// them from its directory.
+    /// The initial controllers of the cluster that this node bootstraps or joins (KIP-853). Empty if the node
+    /// bootstraps a cluster alone, or reads the controllers from its data directory.
     pub initial_controllers: Vec<InitialController>,
-    /// Where it asks for the quorum if it knows nobody of it.
+    /// The peer addresses that the node queries to discover the quorum when it knows no controller.
     pub bootstrap_servers: Vec<PeerAddress>,
-    /// What file, environment and command line say.
+    /// The static settings from the configuration file, the environment and the command line.
     pub fixed: ConfigMap,
-    /// How clients reach it, by listener, with the ports that were really bound.
+    /// The endpoints at which clients reach this node, one for each listener, with the ports that were actually
+    /// bound.
     pub endpoints: Vec<Endpoint>,
-    /// How other nodes reach it, with the port that was really bound; `None` if no node can.
+    /// The address at which other nodes reach this node, with the port that was actually bound. `None` if the
+    /// node accepts no peer connections.
     pub peer_address: Option<PeerAddress>,
-    /// How many segment files may be open at once.
+    /// The maximum number of segment files that are open at once.
     pub open_files_max: usize,
-    /// How many clients may be connected at once, whatever `max.connections` says: files that logs need are none of
-    /// theirs.
+    /// A hard limit on client connections that applies regardless of `max.connections`, so that connections
+    /// cannot use up the file descriptors that logs need.
     pub connections_max: usize,
-    /// Randomness for ids and sessions; in the simulator it follows from the run's seed.
+    /// The random seed for ids and sessions. The simulator derives it from the seed of the run.
     pub seed: [u8; 32],
 }
 
-/// What a node stands on.
+/// The environment that a node runs on: its disk, local key-value store, peer transport and control runtime.
 pub struct Platform {
     pub disk: Arc<dyn Disk>,
-    /// Opens its store of what can be rebuilt, below the data directory and under its lock.
+    /// Opens the node's [`MetaStore`], which holds only data that can be rebuilt. The store is inside the data
+    /// directory and is protected by that directory's lock.
     pub open_meta_store: OpenMetaStore,
-    /// Opens its door to other nodes.
+    /// Opens the transport to the other nodes of the cluster.
     pub open_peers: OpenPeers,
-    /// Has that door where the node is listed, before it is opened; none if its place was named.
+    /// Rebinds the peer listener, before the transport opens, to the address that the cluster lists for this
+    /// node. `None` if the listen address was configured explicitly.
     pub move_door: Option<MoveDoor>,
-    /// Where quorum, heartbeats and registration run, so that an append that waits for the disk cannot fence the
-    /// node; in the simulator the same runtime as all else.
+    /// The runtime for the quorum, heartbeats and registration. It is separate so that an append that blocks on
+    /// the disk cannot get the node fenced. The simulator uses one runtime for everything.
     pub control: tokio::runtime::Handle,
 }
 
-/// The ways from a node to what lies outside of its cluster. A node without one refuses the feature.
+/// Factories for a node's connections to systems outside its cluster. If a factory is `None`, the node rejects
+/// the feature that needs it.
 #[derive(Clone, Default)]
 pub struct Outside {
     /// Opens the object store that the settings name.
     pub open_store: Option<crate::tiering::OpenStore>,
-    /// Opens the way to a mirror's source.
+    /// Opens a connection to a mirror's source cluster.
     pub open_source: Option<crate::mirrors::OpenSource>,
-    /// Opens the way to the schema registry of a mirror's source.
+    /// Opens a connection to the schema registry of a mirror's source cluster.
     pub open_registry: Option<crate::mirrors::OpenRegistry>,
 }
 
@@ -76,7 +82,7 @@ impl fmt::Debug for Outside {
     }
 }
 
-/// Opens the store of what can be rebuilt in a data directory.
+/// A function that opens the [`MetaStore`], the store for rebuildable data, in the given data directory.
 pub type OpenMetaStore = Box<dyn FnOnce(&Path) -> Result<Arc<dyn MetaStore>, MetaStoreError> + Send>;
 
 impl fmt::Debug for Platform {
@@ -85,20 +91,20 @@ impl fmt::Debug for Platform {
     }
 }
 
-/// Why a node does not start.
+/// An error that prevents a node from starting.
 #[derive(Debug)]
 pub enum StartError {
-    /// Its data directory cannot be used.
+    /// The data directory cannot be used.
     DataDir(DataDirError),
-    /// Its metadata log cannot be used.
+    /// The metadata log cannot be used.
     Metadata(MetadataError),
     /// The log directories cannot be listed.
     Logs(LogError),
-    /// The store of what can be rebuilt can neither be opened nor replaced.
+    /// The [`MetaStore`], which holds rebuildable data, can be neither opened nor replaced.
     MetaStore(MetaStoreError),
-    /// Its roles do not fit what its directory says of the quorum.
+    /// The node's configured roles or controllers conflict with the quorum state in its data directory.
     Roles(String),
-    /// It cannot listen where the other nodes look for it.
+    /// The node cannot bind the peer address at which the other nodes expect it.
     Listener(String),
 }
 

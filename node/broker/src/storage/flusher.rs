@@ -1,11 +1,12 @@
-//! Group commit: one flusher per data directory syncs what has gathered since its last turn.
+//! Group commit: one flusher for each data directory syncs everything that was appended since its previous run.
 //!
-//! A cell with bytes to sync enters the list once. The flusher notes each log's end under the cell's lock,
-//! gives the lock back, syncs, and then tells the cell how far it got. Appends go on meanwhile, and all that
-//! arrive during one sync share the next.
+//! A cell with unsynced bytes enqueues itself once. The flusher records each log's end offset under the cell's
+//! lock, releases the lock, syncs, and then reports the flushed offset to the cell. Appends continue meanwhile,
+//! and all appends that arrive during one sync share the next sync.
 //!
-//! A slow disk may owe the outcome of a sync or an append ([`Submitted::Pending`]). The flusher asks for such outcomes
-//! as long as any is owed, and brings them to their cells. Real files never owe anything.
+//! A slow disk may complete a sync or an append asynchronously ([`Submitted::Pending`]). The flusher polls the
+//! disk while any operation is pending, and delivers the results to their cells. Operations on real files are
+//! never pending.
 
 use crate::runtime::background::{Bell, Worker};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted};
@@ -16,59 +17,63 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the disk is asked while it owes something.
+/// The interval at which the flusher polls the disk for completions while an operation is pending.
 const OWED_INTERVAL: Duration = Duration::from_millis(1);
 
-/// When log starts that could not be noted are tried again.
+/// The delay before the flusher retries after it failed to persist log start offsets.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Something whose bytes can be made durable: a cell with a log.
+/// The flusher's interface to a cell that owns a log: provides the work to sync, and receives the results.
 pub trait Flush: Send + Sync {
-    /// Notes what is to be synced; `None` if nothing is. From here on new bytes enter the list again.
+    /// Returns the syncs that the log needs, or `None` if it needs none. After this call, the next append
+    /// enqueues the cell again.
     fn flush_job(&self) -> Option<FlushJob>;
 
-    /// The job's outcome.
+    /// Receives the result of the flush job that `ticket` belongs to.
     fn flushed(&self, note: &FlushNote, result: io::Result<()>);
 
-    /// The log start that is to be noted; `None` if it is no more.
+    /// Returns the log start offset to persist in the recovery points, or `None` if that is no longer needed.
     fn start_note(&self) -> Option<StartNote> {
         None
     }
 
-    /// The recovery points have been written since.
+    /// Called after the log start offset in `ticket` has been persisted in the recovery points.
     fn start_kept(&self, note: &StartNote) {
         let _ = note;
     }
 
-    /// The outcome of an append that the disk owed ([`Flusher::expect`]). A cell that never expects one hears nothing.
+    /// Receives the result of a pending append. Called only for appends that were registered with
+    /// [`Flusher::track_pending_append`].
     fn appended(&self, id: OpId, result: io::Result<()>) {
         let _ = (id, result);
     }
 }
 
-/// The list of cells that wait for a sync.
+/// The background worker that syncs the logs of one data directory, with its queues of cells that wait for a
+/// sync.
 #[derive(Debug)]
 pub struct Flusher {
     disk: Arc<dyn Disk>,
     points: Arc<RecoveryPoints>,
     waiting: Mutex<Waiting>,
-    /// Cells whose log start has moved and is to outlive a crash.
+    /// The cells whose log start offset has advanced and must be persisted to survive a crash.
     starts: Mutex<Waiting>,
     owed: Mutex<Owed>,
     bell: Bell,
 }
 
+/// The cells that wait for the flusher, in order of arrival.
 #[derive(Default)]
 struct Waiting(Vec<Arc<dyn Flush>>);
 
-/// What the disk owes, and to whom.
+/// The appends and syncs that the disk has not completed yet, each with the cell that waits for the result.
 #[derive(Default)]
 struct Owed {
     appends: SortedMap<OpId, Arc<dyn Flush>>,
     syncs: SortedMap<OpId, UnderWay>,
 }
 
-/// A job of which one sync is owed: those behind it wait.
+/// A flush job that waits for one pending sync. It resumes at `next_target` when that sync completes.
 struct UnderWay {
     cell: Arc<dyn Flush>,
     job: FlushJob,
@@ -88,7 +93,7 @@ impl std::fmt::Debug for Waiting {
 }
 
 impl Flusher {
-    /// An empty list; its [`Worker`] is to be started with [`Flusher::bell`].
+    /// Creates a flusher with empty queues. The caller must start its [`Worker`] with [`Flusher::notifier`].
     pub fn new(disk: Arc<dyn Disk>, points: Arc<RecoveryPoints>) -> Self {
         Self {
             disk,
@@ -100,12 +105,12 @@ impl Flusher {
         }
     }
 
-    /// What wakes the flusher.
+    /// Returns the notifier that wakes the flusher.
     pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 
-    /// Puts a cell on the list. The cell itself sees to it that it is there once.
+    /// Enqueues a cell for a sync. The cell must ensure that it is in the queue at most once.
     pub fn request(&self, cell: Arc<dyn Flush>) {
         let mut waiting = self.waiting.lock();
         let was_empty = waiting.0.is_empty();
@@ -116,13 +121,15 @@ impl Flusher {
         }
     }
 
-    /// Has a cell's log start noted, which is told once it is.
+    /// Enqueues a cell whose log start offset must be persisted. The flusher calls
+    /// [`Flush::on_log_start_persisted`] afterwards.
     pub(crate) fn keep_start(&self, cell: Arc<dyn Flush>) {
         self.starts.lock().0.push(cell);
         self.bell.ring();
     }
 
-    /// Writes the recovery points if a log start is to be kept. Whether another turn is to try again.
+    /// Writes the recovery points if any queued cell has a log start offset to persist. Returns `true` if the
+    /// write failed and must be retried.
     fn keep_starts(&self) -> bool {
         let cells = std::mem::take(&mut self.starts.lock().0);
         let noted: Vec<_> =
@@ -131,7 +138,7 @@ impl Flusher {
             return false;
         }
         if let Err(error) = self.points.write() {
-            tracing::error!(%error, "log starts were not noted; it is tried again");
+            tracing::error!(%error, "failed to persist log start offsets; will retry");
             let mut starts = self.starts.lock();
             starts.0.extend(noted.into_iter().map(|(cell, _)| cell));
             return true;
@@ -140,13 +147,13 @@ impl Flusher {
         false
     }
 
-    /// The disk owes the outcome of a cell's append.
+    /// Registers the pending append `id`, so that the flusher delivers its result to `cell`.
     pub fn expect(&self, id: OpId, cell: Arc<dyn Flush>) {
         self.owed().appends.insert(id, cell);
         self.bell.ring();
     }
 
-    /// Whether the disk owes nothing.
+    /// Returns whether the disk has completed every append and sync that the flusher tracks.
     pub fn is_settled(&self) -> bool {
         let owed = self.owed();
         owed.appends.is_empty() && owed.syncs.is_empty()
@@ -156,7 +163,8 @@ impl Flusher {
         self.owed.lock()
     }
 
-    /// Brings what the disk owed and now tells. Whether finished segments were synced.
+    /// Polls the disk for completed operations, delivers their results and resumes the flush jobs that waited.
+    /// Returns whether sealed segments were synced.
     fn settle(&self) -> bool {
         if self.is_settled() {
             return false;
@@ -174,14 +182,15 @@ impl Flusher {
             match (sync, result) {
                 (Some(UnderWay { cell, job, next }), Ok(())) => seals |= self.sync(cell, job, next),
                 (Some(UnderWay { cell, job, .. }), Err(error)) => cell.flushed(&job.note, Err(error)),
-                // Whoever asked is gone.
+                // No cell waits for this operation.
                 (None, _) => {}
             }
         }
         seals
     }
 
-    /// Syncs what a job names, from target `next` on, and tells its cell. Whether finished segments were synced.
+    /// Syncs the job's targets from index `next_target` on, and reports the result to the cell. If a sync is
+    /// pending, saves the job to resume later. Returns whether the job completed and included sealed segments.
     fn sync(&self, cell: Arc<dyn Flush>, job: FlushJob, next: usize) -> bool {
         for (at, target) in job.targets.iter().enumerate().skip(next) {
             match target.sync(&*self.disk) {
@@ -215,9 +224,9 @@ impl Worker for Flusher {
                 }
             }
         }
-        // Finished segments are rare, and whoever waits for a sync has been told already.
+        // Segments are sealed rarely, and the cells that waited for a sync have already been notified.
         if seals && let Err(error) = self.points.write() {
-            tracing::error!(%error, "recovery points were not written; the next start reads more");
+            tracing::error!(%error, "failed to write the recovery points; the next start will read more of the logs");
         }
         let is_start_owed = self.keep_starts();
         match self.is_settled() {

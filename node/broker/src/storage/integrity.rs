@@ -1,4 +1,4 @@
-//! What is known of the health of the records on this node's disks: for metrics, health checks and reports.
+//! Statistics on the integrity of the records on this node's disks, for metrics, health checks and reports.
 
 use highwater_core::ids::TopicPartition;
 use highwater_core::replica::LostRange;
@@ -7,20 +7,22 @@ use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-/// Running totals, and the records that are lost.
+/// A node's counters of log damage and scrubbing, and the offset ranges that are lost in each partition.
 #[derive(Debug, Default)]
 pub struct Integrity {
-    /// Damaged stretches that readers of any kind found in logs.
+    /// The number of damaged ranges that readers of any kind have found in logs.
     pub damages: AtomicU64,
-    /// Bytes of finished segments that were read again in the background.
+    /// The number of bytes of sealed segments that the background scrubber has verified.
     pub scrubbed_bytes: AtomicU64,
-    /// When all finished segments had last been read again, in milliseconds; 0 for never.
+    /// The time at which the scrubber last completed a pass over all sealed segments, in Unix milliseconds. 0
+    /// if it never has.
     scrubbed_at: AtomicI64,
     lost: Mutex<SortedMap<TopicPartition, Vec<LostRange>>>,
 }
 
 impl Integrity {
-    /// These offsets of a partition cannot be read here; none if all can.
+    /// Replaces the offset ranges of `partition` that are unreadable on this node. An empty slice means that
+    /// nothing is lost.
     pub(crate) fn lost_are(&self, partition: TopicPartition, ranges: &[LostRange]) {
         if ranges.is_empty() {
             self.lost.lock().remove(&partition);
@@ -29,17 +31,18 @@ impl Integrity {
         }
     }
 
-    /// The partitions of which records are lost, with their offsets.
+    /// Returns each partition that has lost records, with the lost offset ranges.
     pub fn lost(&self) -> Vec<(TopicPartition, Vec<LostRange>)> {
         self.lost.lock().iter().map(|(partition, ranges)| (*partition, ranges.clone())).collect()
     }
 
-    /// A pass over all finished segments has ended.
+    /// Records that the scrubber has completed a pass over all sealed segments.
     pub(crate) fn pass_ended(&self, at: Timestamp) {
         self.scrubbed_at.store(at.0, Relaxed);
     }
 
-    /// When the last full pass over all finished segments ended.
+    /// Returns the time at which the scrubber last completed a pass over all sealed segments, or `None` if it
+    /// never has.
     pub fn last_pass(&self) -> Option<Timestamp> {
         Some(self.scrubbed_at.load(Relaxed)).filter(|at| *at > 0).map(Timestamp)
     }

@@ -1,9 +1,10 @@
-//! A disk that measures its writes and syncs, and says in the log when they are slow. It changes no outcome.
+//! A [`Disk`] wrapper that measures the latency of writes and syncs, and logs a warning when they are slow. It
+//! does not change any result.
 //!
-//! It measures how long a call holds its thread. So an operation counts only when it has ended, and one that the simulator's
-//! disk leaves pending takes no time here.
+//! The wrapper measures how long a call blocks its thread. An operation therefore counts only after it returns,
+//! and an operation that the simulated disk leaves pending counts as taking no time.
 
-// A method left to the trait's default would never reach the disk below.
+// A method that used the trait's default implementation would never reach the wrapped disk.
 #![deny(clippy::missing_trait_methods)]
 
 use super::disk::{Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted};
@@ -17,22 +18,25 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Slow operations are added up over this time, and the log gets one line in it at most for each kind.
+/// The period over which slow operations are summed. Writes and syncs each produce at most one warning in this
+/// period.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// When the operations of one kind are worth a line in the log. The alert `HighwaterSlowDisk` has the same `slow_min`.
+/// The thresholds above which slow writes or slow syncs cause a warning. The alert `HighwaterSlowDisk` uses the
+/// same `slow_min`.
 #[derive(Debug)]
 struct Limits {
     name: &'static str,
-    /// An operation that takes this long is slow.
+    /// The duration from which a single operation counts as slow.
     slow_min: Duration,
-    /// The slow operations of a window take at least this long together.
+    /// The minimum total duration of the slow operations in one window for a warning.
     total_min: Duration,
-    /// They are at least this share of all.
+    /// The minimum percentage of a window's operations that must be slow for a warning.
     percent_min: u64,
 }
 
-/// A write goes to the page cache, and holds up all requests of its thread. Few slow ones do harm.
+/// The warning thresholds for writes. A write only goes to the page cache, but blocks all requests on its
+/// thread, so even a few slow writes are harmful.
 const WRITES: Limits = Limits {
     name: "writes",
     slow_min: Duration::from_millis(100),
@@ -40,7 +44,8 @@ const WRITES: Limits = Limits {
     percent_min: 0,
 };
 
-/// A healthy disk, too, needs time to sync a large segment, and many syncs wait side by side.
+/// The warning thresholds for syncs. They are higher than for writes, because even a healthy disk needs time to
+/// sync a large segment, and many syncs wait concurrently.
 const SYNCS: Limits = Limits {
     name: "syncs",
     slow_min: Duration::from_millis(250),
@@ -48,7 +53,7 @@ const SYNCS: Limits = Limits {
     percent_min: 50,
 };
 
-/// How long the writes and syncs of a node's disk take.
+/// Latency measurements for the writes and syncs of a node's disk.
 #[derive(Debug)]
 pub struct DiskMeter {
     writes: Meter,
@@ -56,41 +61,41 @@ pub struct DiskMeter {
 }
 
 impl DiskMeter {
-    /// A meter that has measured nothing.
+    /// Creates a meter with no measurements.
     pub fn new(clock: &Clock) -> Arc<Self> {
         Arc::new(Self { writes: Meter::new(clock, WRITES), syncs: Meter::new(clock, SYNCS) })
     }
 
-    /// The same disk, measured by this meter.
+    /// Wraps `disk` so that this meter measures its writes and syncs.
     pub fn around(self: &Arc<Self>, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
         Arc::new(MeteredDisk { disk, meter: self.clone() })
     }
 
-    /// The writes to files.
+    /// Returns the latency statistics of file writes.
     pub const fn writes(&self) -> &Latency {
         &self.writes.latency
     }
 
-    /// The syncs of files and directories.
+    /// Returns the latency statistics of file and directory syncs.
     pub const fn syncs(&self) -> &Latency {
         &self.syncs.latency
     }
 }
 
-/// Measures one kind of operation.
+/// Measures the latency of one kind of disk operation (writes or syncs), and warns when too many are slow.
 #[derive(Debug)]
 struct Meter {
     latency: Latency,
     limits: Limits,
-    /// Only a slow operation takes this lock.
+    /// The current window of slow operations, if any. Only a slow operation acquires this lock.
     window: Mutex<Option<Window>>,
 }
 
-/// The slow operations since one that opened the window.
+/// Totals of the slow disk operations in one time window. The first slow operation opens the window.
 #[derive(Debug)]
 struct Window {
     opened_at: Instant,
-    /// How many operations, slow or not, had ended before.
+    /// The number of operations, slow or not, that had completed before the window opened.
     count_before: u64,
     slow: u64,
     total: Duration,
@@ -132,12 +137,12 @@ impl Meter {
         window.longest = window.longest.max(took);
 
         let Limits { name, slow_min, total_min, percent_min } = self.limits;
-        // Operations that ended side by side with the first one may be in `count_before`.
+        // `count_before` may include operations that completed concurrently with the first slow one.
         let all = (count - window.count_before).max(window.slow);
         let is_worth_telling = window.total >= total_min && window.slow * 100 >= all * percent_min;
         if is_worth_telling && !window.is_told {
             window.is_told = true;
-            // The next line is a whole window away, however late in this one the limit was reached.
+            // Restart the window, so that the next warning is at least a full window later.
             window.opened_at = now;
             tracing::warn!(
                 "the disk is slow: {} of the last {all} {name} took over {} ms, and the longest {} ms; check the device, or \

@@ -1,4 +1,5 @@
-//! Logs, the disk under them, and their way into answers.
+//! The storage layer: partition logs, the disk abstraction below them, and the adapters that send segment files
+//! as parts of responses.
 
 pub mod disk;
 pub mod flusher;

@@ -1,11 +1,13 @@
-//! Segment files as parts of answers.
+//! Adapters that let a connection send ranges of segment files as parts of a response, without reading them
+//! into memory first.
 
 use crate::storage::log::{FileRegion, ReadPlan};
 use highwater_net_tcp::FilePart;
 use std::any::Any;
 use std::io;
 
-/// A stretch of a segment file that the connection reads when its peer can take it.
+/// A range of a segment file in a response. The connection reads the range only when the socket is ready for
+/// it.
 #[derive(Debug)]
 pub struct RegionPart(pub FileRegion);
 
@@ -19,15 +21,17 @@ impl FilePart for RegionPart {
     }
 }
 
-/// Batches for a follower, which the link reads when its peer can take them.
+/// Record batches in a reply to a follower. The link reads them from the segment file only when the peer is
+/// ready for them.
 ///
-/// They are not committed, so the log may be cut while they wait. That voids the part: the rest of it is sent as zeroes, as it
-/// is if the file cannot be read. The follower refuses those and asks again, and the other partitions of the reply go on.
+/// The batches are not committed, so the log may be truncated while they wait. That invalidates the part, and
+/// the rest of it is sent as zeroes, as after a read error. The follower rejects the zeroes and fetches again.
+/// The other partitions in the reply are not affected.
 #[derive(Debug)]
 pub struct FollowerPart(ReadPlan);
 
 impl FollowerPart {
-    /// Gives the plan back unless it lies in one file.
+    /// Wraps a plan that consists of exactly one file region. Returns any other plan as the error.
     pub fn new(plan: ReadPlan) -> Result<Self, ReadPlan> {
         if plan.regions.len() == 1 { Ok(Self(plan)) } else { Err(plan) }
     }
@@ -52,7 +56,8 @@ impl FilePart for FollowerPart {
     }
 }
 
-/// Where a part lies, if the kernel may send it from there.
+/// Returns the file region of `part` if the kernel can send it with `sendfile`: the file must be local, and a
+/// follower's read plan must still be valid.
 pub fn sendable(part: &dyn FilePart) -> Option<&FileRegion> {
     let part: &dyn Any = part;
     let region = match (part.downcast_ref(), part.downcast_ref()) {
@@ -63,7 +68,7 @@ pub fn sendable(part: &dyn FilePart) -> Option<&FileRegion> {
     region.is_local().then_some(region)
 }
 
-/// How much of `buf` the region can fill from `pos` on.
+/// Returns how many bytes of `buf` the region can fill, starting at `pos` within the region.
 fn wanted(region: &FileRegion, pos: u64, buf: &[u8]) -> usize {
     let left = (region.len as u64).saturating_sub(pos);
     buf.len().min(usize::try_from(left).unwrap_or(0))

@@ -1,28 +1,30 @@
-//! What the kernel lets gather in memory for a container or a service that has a limit of memory (control groups, version 2).
+//! Computes the dirty page threshold of a container or service that has a memory limit (cgroup v2).
 //!
-//! Such a group has a part of its own of `vm.dirty_background_ratio`: the share that the machine has, of the memory that the
-//! group may use for files. Logs in a container of 1 GiB are written from some 100 MB on, however large the machine is. (The
-//! kernel reckons so in `mm/page-writeback.c`; groups of version 1 have no such part.)
+//! The kernel applies `vm.dirty_background_ratio` to each such cgroup separately: the host's ratio is applied
+//! to the memory that the cgroup can use for file pages. In a container of 1 GiB, writeback of logs therefore
+//! starts at about 100 MB, however large the host is. (See `mm/page-writeback.c`. Version 1 cgroups have no
+//! separate threshold.)
 
 use super::DirtyMemory;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where the system shows its groups.
+/// The mount point of the cgroup file system.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// What the machine has for files, and the share of it that may be dirty.
+/// The host-wide amounts of memory that are usable for the page cache, dirty, and allowed to be dirty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Machine {
-    /// Memory that is free or holds clean or dirty files.
+    /// The bytes of memory that are free or hold file pages, clean or dirty.
     pub(super) usable: u64,
-    /// How much is dirty there.
+    /// The bytes of dirty file pages on the host.
     pub(super) dirty: u64,
-    /// How much may be before the kernel writes.
+    /// The number of dirty bytes at which the kernel starts background writeback.
     pub(super) dirty_max: u64,
 }
 
-/// What this process' group has dirty, and how much it may; `None` if no limit holds for it.
+/// Returns the dirty memory and the writeback threshold of this process's cgroup, or `None` if no memory limit
+/// applies to it.
 pub(super) fn dirty_memory(machine: &Machine) -> Option<DirtyMemory> {
     let groups = Path::new(GROUPS);
     let own = fs::read_to_string("/proc/self/cgroup").ok()?;
@@ -31,7 +33,7 @@ pub(super) fn dirty_memory(machine: &Machine) -> Option<DirtyMemory> {
 }
 
 fn of_group(groups: &Path, own: &Path, machine: &Machine) -> Option<DirtyMemory> {
-    // A container may see its own group as the topmost one, under another name than the system's.
+    // A container may see its own cgroup as the root, although `/proc/self/cgroup` shows the host's path.
     let own = if own.join("memory.stat").exists() { own } else { groups };
     let headroom =
         own.ancestors().take_while(|group| group.starts_with(groups)).filter_map(headroom).min()?;
@@ -50,10 +52,10 @@ fn of_group(groups: &Path, own: &Path, machine: &Machine) -> Option<DirtyMemory>
     Some(DirtyMemory { bytes: dirty + queued, bytes_max, bytes_queued: queued })
 }
 
-/// How much more a group may use; `None` if it has no limit.
+/// Returns how many more bytes of memory the cgroup may use, or `None` if it has no limit.
 fn headroom(group: &Path) -> Option<u64> {
     let bytes = |name: &str| -> Option<u64> { read(group.join(name))?.trim().parse().ok() };
-    // Either may be the word "max".
+    // Either file may contain "max" instead of a number.
     let limit = bytes("memory.max").into_iter().chain(bytes("memory.high")).min()?;
     Some(limit.saturating_sub(bytes("memory.current")?))
 }
@@ -67,7 +69,7 @@ mod tests {
     use super::*;
 
     const GIB: u64 = 1 << 30;
-    /// 64 GiB, of which a tenth may be dirty.
+    /// A host with 64 GiB of memory, of which 60 GiB are usable for files and a tenth of that may be dirty.
     const MACHINE: Machine = Machine { usable: 60 * GIB, dirty: 0, dirty_max: 6 * GIB };
 
     fn group(at: &Path, max: &str, high: &str, current: u64) {
@@ -89,17 +91,17 @@ mod tests {
         group(&slice, "max", "max", 0);
         group(&own, "max", "max", 300_000_000);
         let seen = || of_group(root.path(), &own, &MACHINE);
-        assert_eq!(seen(), None, "nobody limits it");
+        assert_eq!(seen(), None, "the cgroup has no limit");
 
         group(&own, "1000000000", "max", 300_000_000);
         let dirty = DirtyMemory { bytes: 61_000_000, bytes_max: 90_000_000, bytes_queued: 1_000_000 };
         assert_eq!(seen(), Some(dirty), "a tenth of 200 MB of files and 700 MB that are free");
 
         group(&own, "1000000000", "500000000", 300_000_000);
-        assert_eq!(seen().unwrap().bytes_max, 40_000_000, "from memory.high on it is made to wait");
+        assert_eq!(seen().unwrap().bytes_max, 40_000_000, "memory.high also counts as a limit");
 
         group(&slice, "100000000", "max", 150_000_000);
-        assert_eq!(seen().unwrap().bytes_max, 20_000_000, "the group above is full");
+        assert_eq!(seen().unwrap().bytes_max, 20_000_000, "the parent cgroup is full");
     }
 
     #[test]

@@ -1,15 +1,19 @@
-//! What storage asks of a disk, and nothing else: every path, recovery and checkpoints included, goes through it.
+//! The disk interface of the storage layer. All file access goes through it, including recovery and
+//! checkpoints.
 //!
-//! Two implementations run the same code: [`RealDisk`] on the operating system's files, and the simulator's,
-//! which loses, tears and reorders what was not synced. The contract both keep:
+//! The same storage code runs on two implementations: [`RealDisk`] uses the operating system's files, and the
+//! simulated disk loses, tears and reorders unsynced writes. Both follow this contract:
 //!
-//! - A written byte is at once what reads see (the page cache). Only a `sync` that answered `Ok` makes it
-//!   survive a power cut; until then any subset of the writes may survive, in any order, torn at a sector.
-//! - A created, renamed or removed name survives a power cut only after [`Disk::sync_dir`] of its directory.
-//! - After a failed sync the unsynced bytes are lost although reads still see them: whoever hears the error must
-//!   not trust that file again, and a second sync that succeeds proves nothing (ST-01).
-//! - [`Submitted::Pending`] means that the operation is accepted and in order, and reads see it, but its outcome
-//!   comes later as a [`Completion`]. Only appends and syncs answer so: they are what waits on a slow device.
+//! - Reads see a written byte immediately (through the page cache). The byte is certain to survive a power loss
+//!   only after a `sync` has returned `Ok`. Until then, any subset of the writes may survive, in any order, and
+//!   torn at sector boundaries.
+//! - A created, renamed or removed name is certain to survive a power loss only after [`Disk::sync_dir`] on its
+//!   directory.
+//! - After a failed sync, the unsynced bytes are lost although reads still see them. The caller must not trust
+//!   that file again, and a second sync that succeeds proves nothing (ST-01).
+//! - [`Submitted::Pending`] means that the operation is accepted, ordered and visible to reads, but its result
+//!   arrives later as a [`Completion`]. Only appends and syncs can be pending, because they are the operations
+//!   that wait for a slow device.
 
 mod memory_group;
 mod page_cache;
@@ -31,22 +35,23 @@ use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Names an operation whose outcome is not known yet. Unique within one disk.
+/// Identifies a pending disk operation. Unique within one disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u64);
 
-/// The answer to an operation that a slow device may delay.
+/// The return value of a disk operation that a slow device may complete asynchronously.
 #[derive(Debug)]
 #[must_use = "an I/O error that nobody hears loses data"]
 pub enum Submitted<T, E = io::Error> {
-    /// It is over.
+    /// The operation has completed with this result.
     Done(Result<T, E>),
-    /// It is in order; [`Disk::completions`] will tell the outcome.
+    /// The operation is accepted and ordered. [`Disk::completions`] delivers its result later.
     Pending(OpId),
 }
 
 impl<T> Submitted<T> {
-    /// The outcome, where the caller cannot wait: a pending operation becomes a `WouldBlock` error.
+    /// Returns the result for a caller that cannot handle a later completion. A pending operation becomes a
+    /// `WouldBlock` error.
     pub fn now(self) -> io::Result<T> {
         match self {
             Self::Done(result) => result,
@@ -56,7 +61,8 @@ impl<T> Submitted<T> {
 }
 
 impl Submitted<()> {
-    /// The outcome as far as it is known, where nothing depends on the rest: for what can be rebuilt.
+    /// Returns the result if it is known, and `Ok` if the operation is pending. Use this only for data that can
+    /// be rebuilt.
     pub fn now_or_later(self) -> io::Result<()> {
         match self {
             Self::Done(result) => result,
@@ -65,29 +71,29 @@ impl Submitted<()> {
     }
 }
 
-/// The outcome of an operation that was [`Submitted::Pending`].
+/// The result of a disk operation that returned [`Submitted::Pending`].
 #[derive(Debug)]
 pub struct Completion {
-    /// Which operation.
+    /// The id of the operation that completed.
     pub id: OpId,
-    /// How it ended.
+    /// The result of the operation.
     pub result: io::Result<()>,
 }
 
-/// How a file is opened.
+/// The mode in which [`Disk::open`] opens a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// An existing file, to read.
+    /// Opens an existing file for reading.
     Read,
-    /// An existing file, to read and write.
+    /// Opens an existing file for reading and writing.
     Write,
-    /// A new file; one of that name must not exist.
+    /// Creates a new file, and fails if the name already exists.
     CreateNew,
-    /// A new or emptied file.
+    /// Creates a new file, or truncates an existing file to zero length.
     CreateEmpty,
 }
 
-/// What a directory entry is.
+/// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
     /// A regular file.
@@ -96,55 +102,56 @@ pub enum EntryKind {
     Dir,
 }
 
-/// One name in a directory.
+/// A file or subdirectory in a directory listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
-    /// Its name, without the directory.
+    /// The entry's name, without the directory path.
     pub name: String,
     pub kind: EntryKind,
-    /// A file's length.
+    /// The file's length in bytes. 0 for a directory.
     pub len: u64,
-    /// What it takes of the device, which may be less than its length or more.
+    /// The bytes allocated to the file on the device, which may be less or more than its length.
     pub allocated: u64,
 }
 
-/// How full a file system is.
+/// The size and the free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Its size.
+    /// The size of the file system in bytes.
     pub total: u64,
-    /// What an unprivileged process can still use.
+    /// The bytes that an unprivileged process can still use.
     pub available: u64,
 }
 
-/// What is in memory and not yet on any device.
+/// The amount of dirty page cache: data that was written to memory but has not reached a device yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirtyMemory {
-    /// How much there is, of all processes.
+    /// The dirty bytes of all processes, including `bytes_queued`.
     pub bytes: u64,
-    /// How much there may be before the kernel begins to write by itself.
+    /// The number of dirty bytes at which the kernel starts background writeback.
     pub bytes_max: u64,
-    /// How much of it the devices are writing already.
+    /// The dirty bytes that the devices are already writing.
     pub bytes_queued: u64,
 }
 
 impl DirtyMemory {
-    /// Whether this is nearer to its limit.
+    /// Returns whether `self` has used a larger fraction of its dirty memory limit than `other`.
     pub(crate) fn is_nearer(&self, other: &Self) -> bool {
         let part = |of: &Self, max: u64| u128::from(of.bytes) * u128::from(max);
         part(self, other.bytes_max) > part(other, self.bytes_max)
     }
 }
 
-/// Holds a directory's lock until dropped.
+/// A guard that holds a directory's lock until it is dropped.
 pub trait DirLock: Debug + Send + Sync {}
 
-/// A disk. Object-safe: a node holds one `Arc<dyn Disk>`.
+/// The file system operations that storage needs. The trait is object-safe, and a node holds one
+/// `Arc<dyn Disk>`.
 pub trait Disk: Debug + Send + Sync {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Opens or makes a file that is never synced, and of which nothing is expected after a power cut.
+    /// Opens or creates a file that is never synced, and whose content need not survive a power loss.
     fn open_volatile(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         match self.open(path, OpenMode::Write) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.open(path, OpenMode::CreateNew),
@@ -155,139 +162,152 @@ pub trait Disk: Debug + Send + Sync {
     /// Renames a file or directory, replacing a file of the new name atomically.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Lets two files have each other's name, atomically. Not every file system can.
+    /// Atomically swaps the names of two files. Not every file system supports this.
     fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
         let _ = (one, other);
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Removes a file's name. Open handles stay readable.
+    /// Unlinks a file. Open handles remain readable.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Creates a directory whose parent exists; `AlreadyExists` if it is there.
+    /// Creates a directory whose parent exists. Fails with `AlreadyExists` if the directory exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// The directory's entries, sorted by name. Names that are not UTF-8 are none of ours and left out.
+    /// Returns the directory's entries, sorted by name. Names that are not UTF-8 are omitted, because Highwater
+    /// never creates them.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// Makes the names in a directory survive a power cut, if the file system can do that ([`Disk::syncs_dirs`]).
+    /// Makes the names in a directory durable, if the file system supports that ([`Disk::syncs_dirs`]).
     fn sync_dir(&self, dir: &Path) -> Submitted<()>;
 
-    /// Whether the file system below a directory can sync directories. Some refuse to, such as those that a virtual
-    /// machine shares with its host: there a name survives a power cut when it pleases them.
+    /// Returns whether the file system that contains `dir` supports syncing directories. Some do not, such as
+    /// those that a virtual machine shares with its host. They give no guarantee that a name survives a power
+    /// loss.
     fn syncs_dirs(&self, dir: &Path) -> io::Result<bool> {
         let _ = dir;
         Ok(true)
     }
 
-    /// How full the file system below `path` is.
+    /// Returns the size and the free space of the file system that contains `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
 
-    /// How much of the memory waits to be written; `None` where nobody can tell.
+    /// Returns the amount of dirty page cache, or `None` if the system does not report it.
     fn dirty_memory(&self) -> Option<DirtyMemory> {
         None
     }
 
-    /// Locks by a file of this path (created if need be) against other processes; `WouldBlock` if another has it.
+    /// Takes an exclusive inter-process lock on the file at `path`, and creates the file if needed. Fails with
+    /// `WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
 
-    /// Changes whenever all unsynced bytes may have been lost: the boot, for a real machine. Empty where nobody can tell.
+    /// Returns an id that changes whenever all unsynced bytes may have been lost. On a real machine, this is
+    /// the boot id. Empty if the system provides none.
     fn page_cache_id(&self) -> io::Result<String>;
 
-    /// Also changes if only the files beside `witness`, which nobody changes, may have lost them: they were mounted again, or
-    /// copied. A process that died alone leaves the page cache whole, so recovery may be stricter then.
+    /// Like [`Disk::page_cache_id`], but the id also changes if only the files next to `marker_file` may have
+    /// lost unsynced bytes, because they were remounted or copied. `marker_file` must never be modified.
+    ///
+    /// If only the process crashed, the page cache is intact and the id is unchanged, so recovery can be
+    /// stricter.
     fn page_cache_id_beside(&self, witness: &Path) -> io::Result<String> {
         let _ = witness;
         self.page_cache_id()
     }
 
-    /// The same disk for work that can as well be done later: it gets nothing of the room that is kept for a full disk
-    /// ([`SpareRoom`]). `None` if none is kept.
+    /// Returns a view of this disk that never uses the space reserved for a full disk ([`SpareSpace`]), for
+    /// work that can be postponed. Returns `None` if this disk reserves no space.
     fn without_spare_room(&self) -> Option<Arc<dyn Disk>> {
         None
     }
 
-    /// Waits a moment for the room of a removed file, which some file systems give back only with what they write next;
-    /// `false` if that has taken too long. `tries` counts the moments before this one.
+    /// Sleeps briefly while the space of a removed file is freed, which some file systems do only with their
+    /// next write. Returns `false`, without sleeping, once the caller should give up. `attempts` is the number
+    /// of earlier calls in this wait.
     fn waits_for_room(&self, tries: u32) -> bool {
         let _ = tries;
         false
     }
 
-    /// Takes the outcomes of pending operations that have come since.
+    /// Appends to `out` the results of the pending operations that have completed since the last call.
     fn completions(&self, out: &mut Vec<Completion>) {
         let _ = out;
     }
 }
 
-/// An open file. Positions are explicit: there is no cursor.
+/// An open file. Every read and write takes an explicit position; there is no cursor.
 #[allow(clippy::len_without_is_empty)] // a length query that can fail, not a container
 pub trait DiskFile: Debug + Send + Sync {
-    /// Writes `parts` one after another at `position`, all or an error (after which the content there is unknown).
+    /// Writes `parts` consecutively at `position`. Either all bytes are written, or the result is an error and
+    /// the content of that range is unknown.
     fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()>;
 
-    /// Reads into `buf` from `position`; 0 at the end of the file.
+    /// Reads into `buf` from `position`. Returns the number of bytes read, which is 0 at the end of the file.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
 
-    /// As [`DiskFile::read_at`] as far as no device is needed; `None` if the bytes are not in memory, or not in the
-    /// file. Where nobody can tell they are taken to be in memory.
+    /// Like [`DiskFile::read_at`], but reads only from the page cache. Returns `None` if the bytes are not
+    /// cached or are past the end of the file. If the system cannot report what is cached, the bytes are
+    /// assumed to be cached.
     fn read_cached_at(&self, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
         self.read_at(buf, position).map(Some)
     }
 
-    /// As [`DiskFile::read_at`], for whoever reads much that nobody else may want: what was not in memory before is not
-    /// kept there. Where that cannot be arranged it is read as always.
+    /// Like [`DiskFile::read_at`], but does not leave previously uncached bytes in the page cache. Intended for
+    /// large background reads. Falls back to a normal read if the system does not support this.
     fn read_passing_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buf, position)
     }
 
-    /// As [`DiskFile::append`] where the caller waits for the outcome: small files and background work.
+    /// Like [`DiskFile::append`], but blocks until the result is known. Used for small files and background
+    /// work.
     fn write_now(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
         self.append(position, &[IoSlice::new(bytes)]).now()
     }
 
-    /// As [`DiskFile::sync`] where the caller waits for the outcome.
+    /// Like [`DiskFile::sync`], but blocks until the result is known.
     fn sync_now(&self) -> io::Result<()> {
         self.sync().now()
     }
 
-    /// The file's length.
+    /// Returns the file's length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Makes the file's bytes and length survive a power cut (not its name, see [`Disk::sync_dir`]).
+    /// Makes the file's bytes and length durable, but not its name (see [`Disk::sync_dir`]).
     fn sync(&self) -> Submitted<()>;
 
-    /// Cuts (or extends with zeroes) to `len`.
+    /// Truncates the file to `len` bytes, or extends it with zeroes.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
-    /// Reserves blocks without changing the length. A hint: an error means only that nothing was reserved.
+    /// Reserves blocks without changing the file's length. This is only a hint: an error just means that the
+    /// reservation failed.
     fn preallocate(&self, from: u64, len: u64) -> io::Result<()> {
         let _ = (from, len);
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Whether so many bytes of the disk are the file's own. A file system that never writes in place, such as ZFS, may take
-    /// a reservation and keep none.
+    /// Returns whether at least `bytes` bytes of the disk are really allocated to this file. A copy-on-write
+    /// file system such as ZFS may accept a preallocation without reserving anything.
     fn owns(&self, bytes: u64) -> io::Result<bool> {
         let _ = bytes;
         Ok(true)
     }
 
-    /// Starts writing a range to the device, without durability. A hint. Waits while the device has no room for more.
+    /// Asks the kernel to start writing a range to the device. This is only a hint, and guarantees no
+    /// durability. Blocks while the device's queue is full.
     fn start_writeback(&self, from: u64, len: u64) {
         let _ = (from, len);
     }
 
-    /// The descriptor, for `sendfile`; `None` where there is none.
+    /// Returns the file descriptor for `sendfile`, or `None` if the file has none.
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 }
 
-/// Reads exactly `buf.len()` bytes, or `UnexpectedEof`.
+/// Reads exactly `buf.len()` bytes at `position`. Fails with `UnexpectedEof` if the file ends earlier.
 pub fn read_exact_at(file: &dyn DiskFile, mut buf: &mut [u8], mut position: u64) -> io::Result<()> {
     while !buf.is_empty() {
         match file.read_at(buf, position)? {
@@ -301,7 +321,7 @@ pub fn read_exact_at(file: &dyn DiskFile, mut buf: &mut [u8], mut position: u64)
     Ok(())
 }
 
-/// Reads a whole file of at most `len_max` bytes.
+/// Reads an entire file. Fails with `InvalidData` if it is longer than `len_max` bytes.
 pub fn read_all(disk: &dyn Disk, path: &Path, len_max: u64) -> io::Result<Vec<u8>> {
     let file = disk.open(path, OpenMode::Read)?;
     let len = file.len()?;
@@ -316,10 +336,11 @@ pub fn read_all(disk: &dyn Disk, path: &Path, len_max: u64) -> io::Result<Vec<u8
     Ok(bytes)
 }
 
-/// How much [`copy_file`] holds in memory.
+/// The size of the buffer that [`copy_file`] uses.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Copies a file to a new one. Durable when it returns, but for the name.
+/// Copies a file to a new file and syncs the content. The caller must sync the directory to make the new name
+/// durable.
 pub fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     let (from, to) = (disk.open(from, OpenMode::Read)?, disk.open(to, OpenMode::CreateNew)?);
     let mut piece = vec![0; COPY_BYTES];
@@ -334,21 +355,22 @@ pub fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// What a small file has room for at the least: a block of most file systems.
+/// The minimum space that [`replace_file`] preallocates for a file: one block on most file systems.
 const SMALL_FILE_BYTES: u64 = 4096;
 
-/// Replaces a small file so that a crash at any moment leaves the old or the new content whole:
-/// write new, sync, rename, sync the directory.
+/// Atomically replaces the content of a small file, so that a crash leaves either the old or the new content
+/// intact. Writes a temporary file, syncs it, swaps the names and syncs the directory.
 ///
-/// The two files take turns: what is written over is the content before the last, which stays under the name `.new`, and
-/// each has room to grow. So this works on a disk without a byte left.
+/// The two files alternate: the previous content stays under the extension `.new`, and the next call overwrites
+/// it. Both files have preallocated space to grow, so this works even on a full disk.
 pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     let file = match disk.open(&new, OpenMode::Write) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.open(&new, OpenMode::CreateEmpty)?,
         old => {
-            // Until the names are durable a power cut may make it the one that counts.
+            // Until the previous swap of names is durable, a power loss could make this file the current one
+            // again.
             disk.sync_dir(dir).now()?;
             old?
         }
@@ -359,7 +381,7 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
         file.truncate(len)?;
     }
     if len != len_before {
-        // A hint, where there is room.
+        // Preallocation is best effort, and fails on a full disk.
         let _ = file.preallocate(0, (2 * len).max(SMALL_FILE_BYTES));
     }
     file.sync_now()?;

@@ -1,24 +1,27 @@
-//! Evidence that the files of a directory still have the page cache that an earlier process wrote to.
+//! Builds an id that proves that a directory's files still have the page cache that an earlier process wrote
+//! to.
 //!
-//! Three things must be the same: the boot, the mounted file system, and the files themselves. A volume that was detached
-//! and mounted again has lost what was not synced, and a copy of a directory lacks what was written after it was made.
-//! Where Linux does not tell one of the three, there is no evidence. Other systems give none, so there a killed process is
-//! recovered as after a power loss.
+//! Three things must be unchanged: the boot, the mounted file system, and the files themselves. A volume that
+//! was detached and mounted again has lost its unsynced data, and a copy of a directory lacks everything that
+//! was written after the copy. If Linux does not report one of the three, there is no id. Other operating
+//! systems never provide one, so they recover from a killed process as from a power loss.
 
 use crate::runtime::os;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// File systems that have a directory in sysfs, named after their device, from their first mount to their last unmount.
+/// The file systems that have a sysfs directory, named after their device, from their first mount to their last
+/// unmount.
 const IN_SYSFS: [&str; 2] = ["ext4", "xfs"];
 
-/// See [`Disk::page_cache_id`](super::Disk::page_cache_id).
+/// Returns an id of the boot, the mount and `marker_file`, or `None` if one of them cannot be identified. See
+/// [`Disk::page_cache_id_beside`](super::Disk::page_cache_id_beside).
 pub(super) fn id(witness: &Path) -> Option<String> {
     id_under(Path::new("/"), witness)
 }
 
-/// The id of this boot, if the system under `root` tells it.
+/// Returns the kernel's boot id from the `proc` file system under `root`, or `None` if it is unavailable.
 pub(super) fn boot(root: &Path) -> Option<String> {
     Some(fs::read_to_string(root.join("proc/sys/kernel/random/boot_id")).ok()?.trim().to_owned())
 }
@@ -26,18 +29,19 @@ pub(super) fn boot(root: &Path) -> Option<String> {
 fn id_under(root: &Path, witness: &Path) -> Option<String> {
     let boot = boot(root)?;
     let file = fs::metadata(witness).ok()?;
-    // A container that restarts gets a new mount of the same file system, so the mount is only the second choice. Device numbers
-    // and the ids of /proc/self/mountinfo are no choice at all: the next mount reuses them.
+    // A restarted container gets a new mount of the same file system, so the mount id is only the fallback.
+    // Device numbers and the ids in /proc/self/mountinfo are unusable, because the next mount reuses them.
     let mounted = match superblock(&root.join("sys"), os::device_numbers(file.dev())) {
         Some(number) => format!("superblock {number}"),
         None => format!("mount {}", os::unique_mount_id(witness)?),
     };
-    // No program can set the time of a file's last change, so neither a copy nor a file that was overwritten has it.
+    // No program can set a file's ctime, so a copy or an overwritten file has a different one.
     Some(format!("{boot} {mounted} file {} {}.{}", file.ino(), file.ctime(), file.ctime_nsec()))
 }
 
-/// A number that the file system on a device keeps until it is unmounted everywhere: the inode of its directory in sysfs. The
-/// kernel counts those upwards (`fs/kernfs/dir.c`), so the next mount gets another.
+/// Returns a number that identifies a device's file system until its last unmount: the inode of its sysfs
+/// directory. The kernel allocates these inodes in increasing order (`fs/kernfs/dir.c`), so the next mount gets
+/// a different number.
 fn superblock(sysfs: &Path, (major, minor): (u32, u32)) -> Option<u64> {
     let device = fs::read_link(sysfs.join(format!("dev/block/{major}:{minor}"))).ok()?;
     let name = device.file_name()?;
@@ -65,9 +69,9 @@ mod tests {
         fs::write(&witness, "").unwrap();
         let first = id(&witness).expect("the tests run on ext4, on XFS, or on Linux 6.8 or later");
         fs::copy(&witness, &copy).unwrap();
-        assert_eq!(id(&witness).as_ref(), Some(&first), "to be copied changes nothing");
+        assert_eq!(id(&witness).as_ref(), Some(&first), "copying the file does not change its id");
 
-        // The clock of file systems may tick only every few milliseconds.
+        // File system timestamps may advance only every few milliseconds.
         let changed_at = || fs::metadata(&witness).map(|file| (file.ctime(), file.ctime_nsec())).unwrap();
         let made_at = changed_at();
         while changed_at() == made_at {
@@ -89,7 +93,7 @@ mod tests {
         assert_eq!(superblock(sysfs, (253, 3)), None, "a file system of another kind");
         fs::create_dir_all(sysfs.join("fs/xfs/dm-3")).unwrap();
         let first = superblock(sysfs, (253, 3)).unwrap();
-        assert_eq!(superblock(sysfs, (0, 3)), None, "one without a device");
+        assert_eq!(superblock(sysfs, (0, 3)), None, "a file system without a device");
 
         fs::rename(sysfs.join("fs/xfs/dm-3"), sysfs.join("unmounted")).unwrap();
         fs::create_dir(sysfs.join("fs/xfs/dm-3")).unwrap();

@@ -1,10 +1,11 @@
-//! Reads of large amounts that leave the page cache to those who need it.
+//! A file wrapper for large background reads, which keeps them from evicting other data from the page cache.
 
 use super::{DiskFile, Submitted};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-/// The file for a reader in the background: see [`DiskFile::read_passing_at`]. It is to have a descriptor of its own.
+/// Wraps `file` so that every read uses [`DiskFile::read_passing_at`] and adds nothing to the page cache. The
+/// file should have its own descriptor, because the read hints apply to all users of a descriptor.
 pub(crate) fn passing(file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
     Arc::new(Passing(file))
 }

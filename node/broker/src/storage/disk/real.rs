@@ -1,5 +1,5 @@
-//! The operating system's files. Every call answers at once: appends go to the page cache, and syncs are made
-//! by a thread that may wait.
+//! The [`Disk`] implementation for the operating system's files. No operation is ever pending: appends go to
+//! the page cache, and syncs block the calling thread.
 
 use super::memory_group::{self, Machine};
 use super::{DirEntry, DirLock, DirtyMemory, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted};
@@ -12,21 +12,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a file's blocks are counted in, whatever the file system's own are.
+/// The unit of `st_blocks` in bytes, regardless of the file system's own block size.
 const BLOCK_BYTES: u64 = 512;
 
-/// How often, and after which pause, room is looked for that a removed file had.
+/// The maximum number of times that a writer waits, for `FREE_SPACE_RETRY_DELAY` each, until the space of a
+/// removed file is free.
 const ROOM_TRIES: u32 = 40;
 const ROOM_PAUSE: Duration = Duration::from_millis(25);
 
-/// The disk of the machine this process runs on.
+/// The real file system of the machine on which this process runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
 #[derive(Debug)]
 struct RealFile(File);
 
-/// The lock lives as long as its descriptor.
+/// An exclusive file lock, which is released when the descriptor is closed.
 #[derive(Debug)]
 struct RealLock(#[allow(dead_code)] File);
 
@@ -125,7 +126,8 @@ impl Disk for RealDisk {
     }
 }
 
-/// What Linux tells of memory that is to be written, and of `vm.dirty_background_ratio` or `vm.dirty_background_bytes`.
+/// Parses the host's dirty memory from the text of `/proc/vmstat`, including the threshold that results from
+/// `vm.dirty_background_ratio` or `vm.dirty_background_bytes`.
 fn dirty_memory(vmstat: &str, page_bytes: u64) -> Option<(DirtyMemory, Machine)> {
     let bytes = |name: &str| -> Option<u64> {
         let line = vmstat.lines().find(|line| line.split(' ').next() == Some(name))?;
@@ -154,7 +156,8 @@ impl DiskFile for RealFile {
 
     fn read_cached_at(&self, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
         match os::read_cached_at(self.0.as_fd(), buf, position) {
-            // tmpfs, for one: taken for memory, lest every read goes the long way.
+            // Some file systems, such as tmpfs, do not support cache-only reads. Treat their data as cached, or
+            // every read would take the slow path.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 self.read_at(buf, position).map(|n| Some(n).filter(|n| *n > 0 || buf.is_empty()))
             }
@@ -169,7 +172,7 @@ impl DiskFile for RealFile {
         {
             return Ok(read);
         }
-        // Hints: without them the page cache holds more than it should for a while.
+        // Both calls are only hints. If they fail, the data stays in the page cache for a while.
         let _ = os::read_no_further(file);
         let read = self.read_at(buf, position)?;
         let _ = os::forget_cached(file, position, read as u64);
@@ -193,7 +196,7 @@ impl DiskFile for RealFile {
     }
 
     fn start_writeback(&self, from: u64, len: u64) {
-        // A hint: whatever keeps the pages from being written shows itself at the sync.
+        // This is only a hint. The next sync reports any error that prevents the write.
         let _ = os::start_writeback(self.0.as_fd(), from, len);
     }
 
@@ -203,12 +206,12 @@ impl DiskFile for RealFile {
 
     fn owns(&self, bytes: u64) -> io::Result<bool> {
         let found = self.0.metadata()?;
-        // A file system that writes elsewhere each time may count blocks only when they are written.
+        // A copy-on-write file system may count blocks only after it has written them out.
         Ok(found.len() >= bytes || found.blocks().saturating_mul(BLOCK_BYTES) >= bytes)
     }
 }
 
-/// Syncs a directory. `false` if its file system refuses to, as opposed to failing.
+/// Syncs a directory. Returns `false`, not an error, if the file system does not support syncing directories.
 fn sync_dir(dir: &Path) -> io::Result<bool> {
     match File::open(dir)?.sync_all() {
         Ok(()) => Ok(true),
@@ -217,7 +220,8 @@ fn sync_dir(dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// One `pwritev` in the usual case; more only after a short write.
+/// Writes all of `parts` at `position`. This usually takes one `pwritev` call, and more only after a short
+/// write.
 fn write_all_at(fd: BorrowedFd<'_>, position: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
     let total: usize = parts.iter().map(|p| p.len()).sum();
     let mut written = os::write_vectored_at(fd, parts, position)?;
@@ -255,7 +259,7 @@ mod tests {
         assert_eq!(bytes[2..], parts.concat()[..]);
         assert!(
             read_all(&RealDisk, &path, 100).is_err(),
-            "a file beyond the limit is refused before it is read"
+            "a file over the limit is rejected before it is read"
         );
     }
 
@@ -269,7 +273,7 @@ mod tests {
         replace_file(&RealDisk, &path, b"a longer third version").unwrap();
         assert_eq!(read_all(&RealDisk, &path, 100).unwrap(), b"a longer third version");
         let names = RealDisk.list(dir.path()).unwrap().into_iter().map(|entry| entry.name);
-        assert!(names.eq(["small", "small.new"]), "the second is where the fourth will be written");
+        assert!(names.eq(["small", "small.new"]), "the next version will be written to small.new");
     }
 
     #[test]
@@ -288,7 +292,8 @@ mod tests {
         let file = RealDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         file.write_now(0, b"abc").unwrap();
         let mut buf = [0; 8];
-        // Linux 5.9 and 5.10 answer this way in the middle of a file, too: whoever hears it reads and waits.
+        // Linux 5.9 and 5.10 also give this result in the middle of a file, so the caller must fall back to a
+        // blocking read.
         assert_eq!(file.read_cached_at(&mut buf, 3).unwrap(), None);
         assert_eq!(file.read_at(&mut buf, 3).unwrap(), 0);
     }
@@ -297,7 +302,7 @@ mod tests {
     fn a_file_system_that_refuses_to_sync_directories_is_told_from_one_that_fails() {
         let dir = tempfile::tempdir().unwrap();
         assert!(RealDisk.syncs_dirs(dir.path()).unwrap());
-        // The kernel's own file systems have nothing to sync.
+        // The kernel's virtual file systems have nothing to sync.
         assert!(!RealDisk.syncs_dirs(Path::new("/proc/self")).unwrap());
         RealDisk.sync_dir(Path::new("/proc/self")).now().unwrap();
         assert!(RealDisk.sync_dir(&dir.path().join("none")).now().is_err());

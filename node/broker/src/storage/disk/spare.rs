@@ -1,18 +1,20 @@
-//! Room that is kept on a disk for the moment in which it is full.
+//! Spare disk space that lets in-flight writes complete when the disk fills up.
 //!
-//! A write that finds no room would cost a partition its log, until the node starts anew. So a file in the data directory
-//! holds a few MiB that nobody else can take. When a write finds no room the file is removed, and the write is made again:
-//! what was on its way gets in, and producers are refused from here on ([`SpareRoom::has_room`]). Once there is room again
-//! the file is made anew, and records are taken ([`SpareRoom::restore`]).
+//! A write that failed for lack of space would take a partition's log offline until the node restarts. A file
+//! in the data directory therefore reserves a few MiB. When a write finds the disk full, the file is removed
+//! and the write is retried. In-flight writes then succeed, and the broker rejects producers from then on
+//! ([`SpareSpace::has_free_space`]). When enough space is free again, the file is recreated and the broker
+//! accepts records ([`SpareSpace::restore`]).
 //!
-//! What a full disk is freed with does not rest on this alone, for somebody else may take what is given up: the metadata
-//! log and the small files of a node own their blocks beforehand (`LogConfig::spare_bytes`, [`super::replace_file`]).
+//! The operations that free a full disk do not rely on this file alone, because another process may take the
+//! released space. The metadata log and the node's small files preallocate their own blocks
+//! (`LogConfig::spare_bytes`, [`super::replace_file`]).
 //!
-//! On a file system that never writes in place (ZFS) a reservation holds nothing. There the file is written, with bytes that no
-//! compression makes smaller, and its room may take a moment to be free again.
+//! On a copy-on-write file system (ZFS), preallocation reserves nothing. There the file is filled with
+//! incompressible bytes, and its space may become free only shortly after its removal.
 //!
-//! Nobody who writes has to know: all of it happens behind the [`Disk`] that [`SpareRoom::disk`] gives. Every write
-//! and sync passes here, so this is also where they are counted for [`Waits`].
+//! Writers need no special handling: the [`Disk`] that [`SpareSpace::disk`] returns does all of this. Every
+//! write and sync passes through that disk, so it also counts them in [`InFlightDiskOps`].
 
 use super::{Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted, Waits};
 use crate::runtime::background::Bell;
@@ -27,30 +29,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tokio::sync::Notify;
 
-/// The file's name in the data directory.
+/// The name of the file in the data directory that reserves the spare space.
 pub const SPARE_ROOM_FILE: &str = "spare-room";
 
-/// How much of a disk is reserved for the time when it is full.
+/// The amounts of disk space that are reserved for use when the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpareBytes {
-    /// The most that is kept for the batches that several threads write when the disk turns out to be full.
+    /// The maximum bytes reserved for the record batches that threads are writing at the moment when the disk
+    /// fills up.
     pub records: u64,
-    /// What the metadata log can always grow by. The default is enough to delete thousands of topics.
+    /// The bytes by which the metadata log can always grow. The default is enough to delete thousands of
+    /// topics.
     pub metadata: u32,
 }
 
 impl SpareBytes {
-    /// As the settings say.
+    /// Reads the amounts of spare space from the broker's settings.
     pub const fn of(config: &BrokerConfig) -> Self {
         Self { records: config.upkeep.disk_spare_bytes, metadata: config.upkeep.metadata_spare_bytes }
     }
 
-    /// How much is kept for records on a disk of this size.
+    /// Returns the bytes to reserve for records on a file system of this size, in whole blocks.
     fn on(self, space: Space) -> u64 {
         (self.records.min(space.total / PART_MAX) / BLOCK_BYTES).max(1) * BLOCK_BYTES
     }
 
-    /// Whether a disk that was full takes records again: there is room for what is kept, and for something besides.
+    /// Returns whether a disk that was full can accept records again, which requires twice the spare space to
+    /// be available.
     pub fn fit_into(self, space: Space) -> bool {
         space.available >= 2 * self.on(space)
     }
@@ -62,36 +67,40 @@ impl Default for SpareBytes {
     }
 }
 
-/// The part of a small file system that is kept.
+/// Limits the spare space on a small file system to its total size divided by this number.
 const PART_MAX: u64 = 32;
 
-/// What room is counted in.
+/// The block size in bytes. The spare space is a multiple of it.
 const BLOCK_BYTES: u64 = 4096;
 
-/// The room that is kept in one data directory.
+/// The spare disk space of one data directory: a file that is removed when the disk fills up, so that in-flight
+/// writes can complete.
 #[derive(Debug)]
 pub struct SpareRoom {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: SpareBytes,
-    /// Who is to restore it. The lock is held by whoever changes something.
+    /// Wakes the worker that restores the spare space. The lock also serializes releasing and restoring the
+    /// space.
     keeper: Mutex<Option<Bell>>,
-    /// It was given up, or there never was any.
+    /// Whether the spare space is unavailable, because it was released or could never be reserved.
     is_short: AtomicBool,
-    /// How many wait until the room that they gave up is free.
+    /// The number of writers that have removed the spare file and are still waiting for its space to become
+    /// free.
     awaited: AtomicU32,
-    /// Wakes the watcher of the disk when `is_short` changes.
+    /// Wakes the task that monitors the disk when `is_exhausted` changes.
     changed: Notify,
     waits: Waits,
 }
 
-/// Whether an error says that there is no room, or none left for this user.
+/// Returns whether `error` means that the disk is full or the user's disk quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 impl SpareRoom {
-    /// The room of a data directory, where an earlier process may have left it. Nothing is written yet.
+    /// Creates the handle for the spare space of `dir`, where an earlier process may have left the file. Writes
+    /// nothing; [`SpareSpace::restore`] reserves the space.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, bytes: SpareBytes) -> Arc<Self> {
         Arc::new(Self {
             disk,
@@ -105,43 +114,47 @@ impl SpareRoom {
         })
     }
 
-    /// The disk as one that has room for whoever writes when there is none left.
+    /// Returns a wrapper of the disk that releases the spare space and retries when a write finds the disk
+    /// full.
     pub fn disk(self: &Arc<Self>) -> Arc<dyn Disk> {
         Arc::new(RoomyDisk(self.clone()))
     }
 
-    /// Whether records of clients may be taken.
+    /// Returns whether the broker may accept records from clients, which is the case unless the spare space is
+    /// exhausted.
     pub fn has_room(&self) -> bool {
         !self.is_short.load(Ordering::Relaxed)
     }
 
-    /// Waits until [`SpareRoom::has_room`] may have changed. For one task at a time.
+    /// Waits until [`SpareSpace::has_free_space`] may have changed. Only one task may wait at a time.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// The writes and syncs that are under way.
+    /// Returns the tracker of the disk's in-flight writes and syncs.
     pub(crate) const fn waits(&self) -> &Waits {
         &self.waits
     }
 
-    /// Rings `keeper` when the room is given up: it is to be restored.
+    /// Sets the notifier that is triggered when the spare space is released, so that its worker can restore the
+    /// space.
     pub fn tell(&self, keeper: &Bell) {
         *self.keeper() = Some(keeper.clone());
     }
 
-    /// Makes the room whole, if the disk has enough for it and for something besides.
+    /// Reserves the full spare space, and accepts records again if that succeeds. A missing spare file is
+    /// recreated only if the disk has twice its size available.
     pub fn restore(&self) {
         let keeper = self.keeper();
         let has_room = self.try_restore().unwrap_or_else(|error| {
-            // Records go on: they will hear of a full disk themselves.
-            tracing::warn!(dir = %self.dir.display(), %error, "no room is kept for the time when the disk is full");
+            // Keep accepting records. If the disk is full, their writes will report it.
+            tracing::warn!(dir = %self.dir.display(), %error, "failed to reserve spare space for use when the disk is full");
             true
         });
         if !has_room {
             self.fall_short(keeper.as_ref());
         } else if self.is_short.swap(false, Ordering::Relaxed) {
-            tracing::info!(dir = %self.dir.display(), "the disk has room again: records are taken");
+            tracing::info!(dir = %self.dir.display(), "the disk has room again: accepting records");
             self.changed.notify_one();
         }
     }
@@ -162,21 +175,21 @@ impl SpareRoom {
         let made = match file.preallocate(0, bytes) {
             Err(error) if is_full(&error) => Err(error),
             Ok(()) if file.owns(bytes)? => Ok(()),
-            // The file system reserves nothing but what is written.
+            // This file system reserves only blocks that are actually written.
             _ => self.write_noise(&*file, bytes, space.available),
         };
         match made {
             Ok(()) => Ok(true),
             Err(error) => {
-                // A part of it is of no use.
+                // A partial reservation is useless.
                 self.disk.remove(&path)?;
                 if is_full(&error) { Ok(false) } else { Err(error) }
             }
         }
     }
 
-    /// Fills a file with bytes that take their room whatever the file system makes of them: they cannot be compressed, and
-    /// those of another node are not the same.
+    /// Fills `file` up to `bytes` with random data that always occupies space: the file system can neither
+    /// compress it nor deduplicate it against another node's spare file.
     fn write_noise(&self, file: &dyn DiskFile, bytes: u64, seed: u64) -> io::Result<()> {
         let path = self.dir.as_os_str().as_encoded_bytes().iter();
         let mut noise = SplitMix64::new(path.fold(seed, |seed, byte| seed.rotate_left(8) ^ u64::from(*byte)));
@@ -187,10 +200,12 @@ impl SpareRoom {
         Ok(())
     }
 
-    /// Somebody found no room. Answers whether there was any to give up: then it counts as awaited from now on.
+    /// Removes the spare file after a write found the disk full. Returns whether the file was removed, in which
+    /// case `pending_releases` was incremented and the caller must decrement it.
     fn give_up(&self) -> bool {
         let keeper = self.keeper();
-        // It may be gone: then the write fails once more, and whoever wrote tells of it.
+        // The file may already be removed. Then the retried write fails again, and the writer reports the
+        // error.
         let is_given = self.disk.remove(&self.dir.join(SPARE_ROOM_FILE)).is_ok();
         self.awaited.fetch_add(u32::from(is_given), Ordering::Relaxed);
         self.fall_short(keeper.as_ref());
@@ -203,7 +218,7 @@ impl SpareRoom {
         }
         tracing::error!(
             dir = %self.dir.display(),
-            "the disk is full: no records are taken until there is room; delete topics, lower their retention, or free \
+            "the disk is full: rejecting records until space is free; delete topics, lower their retention, or free \
              space elsewhere"
         );
         self.changed.notify_one();
@@ -217,12 +232,14 @@ impl SpareRoom {
     }
 }
 
-/// See [`SpareRoom::disk`].
+/// A disk wrapper that releases the spare space and retries when a write finds the disk full. See
+/// [`SpareSpace::disk`].
 #[derive(Debug)]
 struct RoomyDisk(Arc<SpareRoom>);
 
 impl SpareRoom {
-    /// Does something that may need room, and does it again if there was none.
+    /// Runs an operation that may need disk space. If the disk is full, releases the spare space and retries
+    /// the operation.
     fn with_room<T>(&self, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let _waiting = self.waits.begin();
         match act() {
@@ -236,12 +253,12 @@ impl SpareRoom {
         }
     }
 
-    /// Tries again as long as room that was given up is not free yet, by this writer or by another one: many logs find the
-    /// disk full at the same time.
+    /// Retries `operation` while the disk is full and released spare space is not free yet. Any writer may have
+    /// released the space, because many logs find the disk full at the same time.
     fn once_free<T>(&self, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let mut tries = 0;
         loop {
-            // Asked before the attempt: what became free since then is there for it.
+            // Read this before the attempt, so that the attempt sees any space that was freed in the meantime.
             let is_awaited = self.awaited.load(Ordering::Relaxed) > 0;
             match act() {
                 Err(error) if is_full(&error) && is_awaited && self.disk.waits_for_room(tries) => tries += 1,
@@ -323,7 +340,8 @@ impl Disk for RoomyDisk {
     }
 }
 
-/// A file of a [`RoomyDisk`].
+/// A file opened through a [`SpareSpaceDisk`]. Its writes release the spare space and retry when the disk is
+/// full.
 #[derive(Debug)]
 struct RoomyFile {
     file: Arc<dyn DiskFile>,

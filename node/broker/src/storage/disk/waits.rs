@@ -1,24 +1,25 @@
-//! Writes and syncs that have not returned. Whoever writes only counts; the watcher of the disk looks at the counts.
+//! Detects a stalled disk by counting the writes and syncs that have not returned. Writers only update the
+//! counters, and the task that monitors the disk polls them.
 //!
-//! Operations are counted in two generations. The watcher begins a new generation when the older one is empty, so the
-//! number of looks since then tells for how long the oldest operation has lasted. Looks and not a clock: a process that was
-//! paused does not blame its disk.
+//! Operations are counted in two generations. The monitor starts a new generation when the older one is empty,
+//! so the number of polls since then measures the age of the oldest operation. Counting polls instead of
+//! reading a clock keeps a paused process from blaming its disk.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 
-/// The operations that are under way on one disk.
+/// Counters of the in-flight writes and syncs on one disk, used to detect stalls.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
-    /// Which count new operations go to.
+    /// The index in `counts` of the generation that new operations join.
     newer: AtomicUsize,
     counts: [AtomicU32; 2],
-    /// How many looks have found the older generation still there.
+    /// The number of consecutive polls that found operations of the older generation still in flight.
     looks: AtomicU32,
     holds_up_node: AtomicBool,
 }
 
-/// An operation that is counted until this is dropped.
+/// A guard that counts one disk operation as in flight until it is dropped.
 #[derive(Debug)]
 pub(super) struct Waiting<'a>(&'a AtomicU32);
 
@@ -29,14 +30,15 @@ impl Drop for Waiting<'_> {
 }
 
 impl Waits {
-    /// An operation begins.
+    /// Counts a disk operation as in flight until the returned guard is dropped.
     pub(super) fn begin(&self) -> Waiting<'_> {
         let count = &self.counts[self.newer.load(Relaxed)];
         count.fetch_add(1, Relaxed);
         Waiting(count)
     }
 
-    /// For how many pauses between looks the oldest operation has lasted, at the least. Only one watcher may call this.
+    /// Returns a lower bound on the age of the oldest in-flight operation, in poll intervals. Only one
+    /// monitoring task may call this.
     pub(crate) fn look(&self) -> u32 {
         let older = 1 - self.newer.load(Relaxed);
         if self.counts[older].load(Relaxed) > 0 {
@@ -47,13 +49,15 @@ impl Waits {
         0
     }
 
-    /// Whether the disk stalls just now, in a cluster that gives this node's leaders to others for that. The node may not
-    /// hear of it, because it stores metadata before it acts on them.
+    /// Returns whether the disk is currently stalled in a cluster that moves leadership away from nodes with
+    /// stalled disks. The node may not learn of such a move, because it must store metadata before it applies
+    /// them.
     pub(crate) fn holds_up_node(&self) -> bool {
         self.holds_up_node.load(Relaxed)
     }
 
-    /// The watcher's verdict.
+    /// Stores the disk monitor's decision on whether the disk is stalled and the cluster may therefore move
+    /// this node's leaderships.
     pub(crate) fn set_holds_up_node(&self, is_so: bool) {
         self.holds_up_node.store(is_so, Relaxed);
     }

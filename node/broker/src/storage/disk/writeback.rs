@@ -1,13 +1,15 @@
-//! Bytes that are appended and not yet on the device, kept below the amount at which the kernel makes writers wait.
+//! Keeps the amount of dirty log data below the level at which the kernel blocks writers.
 //!
-//! A kernel lets dirty pages gather in memory. From some amount on it writes them in the background, and from a larger one on
-//! every writer waits: every partition, and every client. The first is bad enough: a file system allocates blocks while it writes,
-//! appends to the same file wait for that, and behind a full queue of the device it takes tenths of a second. To write earlier
-//! costs throughput, too, because the device's completions take the processors away from clients.
+//! The kernel lets dirty pages accumulate. Above one threshold it writes them back in the background, and above
+//! a higher one it blocks every writer, and therefore every partition and client. Even background writeback
+//! hurts: the file system allocates blocks while it writes, appends to the same file wait for that, and with a
+//! full device queue the wait takes tenths of a second. Writing back earlier also costs throughput, because the
+//! device's completions take CPU time from clients.
 //!
-//! So logs only report what they have appended. Shortly before the kernel would begin, a thread asks the device to write, and
-//! keeps its queue short. Where producers bring more than the device takes, each pauses for the time that its own bytes are
-//! worth ([`Writeback::worth`]), while its connection is not read. Small producers go on.
+//! Logs therefore only report the ranges that they append. Shortly before the kernel would start, a worker
+//! thread starts writeback and keeps the device's queue short. If producers write faster than the device, each
+//! is throttled in proportion to its own bytes ([`Writeback::throttle_time`]), and its connection is not read
+//! during that time. Small producers are hardly affected.
 
 use super::{DirtyMemory, Disk, DiskFile};
 use crate::runtime::background::{Bell, Worker};
@@ -18,49 +20,55 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The most ranges that are remembered. Older ones the kernel has written by itself, or does so soon.
+/// The maximum number of dirty ranges in the queue. The oldest are dropped, because the kernel has written them
+/// back or will soon.
 const RANGES_MAX: usize = 1024;
 
-/// How much all logs append together between two looks at the memory.
+/// The number of bytes that all logs together append between two polls of the dirty memory.
 const LOOK_BYTES: u64 = 16 << 20;
 
-/// How often the memory is looked at while producers pause.
+/// The interval between polls of the dirty memory while producers are throttled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The device is given more once it has less than this left to write.
+/// The worker submits more writeback only while the device has fewer than this many bytes queued.
 const QUEUE_BYTES_MAX: u64 = 16 << 20;
 
-/// How often the device's queue is looked at while it is full.
+/// The interval between polls of the device's queue while that queue is full.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The device is asked to write from this part of what the kernel lets gather, in per cent.
+/// The amount of dirty memory at which the worker starts writeback, as a percentage of the kernel's background
+/// threshold.
 const WRITES_FROM: u64 = 70;
 
-/// Producers pause from this part of what the kernel lets gather, in per cent, and ever longer up to the second.
+/// The amount of dirty memory at which producers start to be throttled, as a percentage of the kernel's
+/// background threshold. The throttle time grows until `THROTTLE_MAX_PERCENT`.
 const PAUSES_FROM: u64 = 80;
 const PAUSES_UNTIL: u64 = 98;
 
-/// What a KiB is worth at least: 4 GB a second. Each doubling is another step of the way between the two parts, up to 4 MB a
-/// second. That much each producer may always bring, even while the device stands still.
+/// The lowest throttle time, in nanoseconds per KiB, which corresponds to 4 GB/s. It doubles
+/// `THROTTLE_DOUBLINGS` times, in equal steps between the two throttle percentages, down to a rate of 4 MB/s.
+/// Each producer may always write at that rate, even while the device is stalled.
 const KIB_NANOS_MIN: u64 = 250;
 const DOUBLINGS: u64 = 10;
 
-/// See the [module](self).
+/// The worker that starts writeback of appended log data, and computes how long to throttle producers. See the
+/// [module](self).
 pub struct Writeback {
     memory: Box<Gauge>,
     ranges: Mutex<VecDeque<Range>>,
     bell: Bell,
-    /// What all logs have appended.
+    /// The total number of bytes that all logs have appended.
     appended: AtomicU64,
-    /// The time that a KiB is worth; 0 as long as the device keeps up.
+    /// The current throttle time in nanoseconds per KiB produced. 0 while the device keeps up.
     kib_nanos: AtomicU64,
 }
 
-/// Tells how much is dirty.
+/// A function that returns the current amount of dirty memory, or `None` if it is unknown.
 type Gauge = dyn Fn() -> Option<DirtyMemory> + Send + Sync;
 
+/// A range of a file that was appended and has not been submitted for writeback.
 struct Range {
-    /// A file that was closed since is the kernel's.
+    /// The file that contains the range. If it has been closed, its writeback is left to the kernel.
     file: Weak<dyn DiskFile>,
     from: u64,
     len: u64,
@@ -73,7 +81,8 @@ impl fmt::Debug for Writeback {
 }
 
 impl Writeback {
-    /// Nothing is asked of `disk` before its [`Worker`] is started with [`Writeback::bell`].
+    /// Creates the writeback state for `disk`. No writeback happens until the caller starts the [`Worker`] with
+    /// [`Writeback::notifier`].
     pub fn new(disk: Arc<dyn Disk>) -> Arc<Self> {
         Self::with_gauge(Box::new(move || disk.dirty_memory()))
     }
@@ -88,12 +97,12 @@ impl Writeback {
         })
     }
 
-    /// What wakes the worker.
+    /// Returns the notifier that wakes the writeback worker.
     pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 
-    /// Counts what a log has appended.
+    /// Counts the bytes that a log has appended, and wakes the worker after every `POLL_BYTES`.
     pub fn appended(&self, bytes: u64) {
         let before = self.appended.fetch_add(bytes, Relaxed);
         if before / LOOK_BYTES != (before + bytes) / LOOK_BYTES {
@@ -101,7 +110,7 @@ impl Writeback {
         }
     }
 
-    /// Remembers a range to be written when there is need.
+    /// Queues a dirty file range, which the worker writes back if dirty memory gets high.
     pub(crate) fn offer(&self, file: &Arc<dyn DiskFile>, from: u64, len: u64) {
         let mut ranges = self.ranges();
         if ranges.len() >= RANGES_MAX {
@@ -110,7 +119,8 @@ impl Writeback {
         ranges.push_back(Range { file: Arc::downgrade(file), from, len });
     }
 
-    /// The time that so many bytes are worth: a producer that brings more in less time is to pause.
+    /// Returns the minimum time that producing `bytes` must currently take. A faster producer must be
+    /// throttled. Zero while the device keeps up.
     pub(crate) fn worth(&self, bytes: u64) -> Duration {
         match self.kib_nanos.load(Relaxed) {
             0 => Duration::ZERO,
@@ -118,15 +128,16 @@ impl Writeback {
         }
     }
 
-    /// Whether the device has enough to write for now.
+    /// Returns whether the device already has at least `QUEUE_BYTES_MAX` bytes queued for writing.
     pub(crate) fn is_queue_full(&self) -> bool {
         (self.memory)().is_some_and(|memory| memory.bytes_queued >= QUEUE_BYTES_MAX)
     }
 
-    /// Sees how much is dirty, and returns it if the device is to write.
+    /// Reads the amount of dirty memory and updates the throttle time. Returns the reading if it is high enough
+    /// to start writeback.
     fn look(&self) -> Option<DirtyMemory> {
         let memory = (self.memory)();
-        // Nobody pauses for what cannot be told any more.
+        // Stop throttling if the amount of dirty memory is no longer known.
         self.kib_nanos.store(memory.as_ref().map_or(0, kib_nanos), Relaxed);
         memory.filter(|memory| memory.bytes >= memory.bytes_max / 100 * WRITES_FROM)
     }
@@ -144,7 +155,7 @@ impl Worker for Writeback {
             }
             let Some(Range { file, from, len }) = self.ranges().pop_front() else { break };
             if let Some(file) = file.upgrade() {
-                // Waits while the device has no room for more.
+                // Blocks while the device's queue is full.
                 file.start_writeback(from, len);
             }
         }
@@ -152,7 +163,7 @@ impl Worker for Writeback {
     }
 }
 
-/// The time that a KiB is worth with so much memory dirty.
+/// Computes the throttle time, in nanoseconds per KiB produced, for the given amount of dirty memory.
 fn kib_nanos(memory: &DirtyMemory) -> u64 {
     let (from, until) = (memory.bytes_max / 100 * PAUSES_FROM, memory.bytes_max / 100 * PAUSES_UNTIL);
     if memory.bytes <= from {
@@ -168,7 +179,7 @@ mod tests {
     use super::*;
     use std::io::{self, IoSlice};
 
-    /// A file whose device cleans what it is asked to write.
+    /// A mock file whose `start_writeback` subtracts the range's length from a shared count of dirty bytes.
     #[derive(Debug)]
     struct Cleaned(Arc<AtomicU64>);
 
@@ -214,7 +225,7 @@ mod tests {
         writeback.offer(&closed, 0, 60);
         drop(closed);
         (0..9).for_each(|at| writeback.offer(&file, at * 60, 60));
-        assert_eq!((writeback.turn(), dirty.load(Relaxed)), (None, 650), "there is no need");
+        assert_eq!((writeback.turn(), dirty.load(Relaxed)), (None, 650), "dirty memory is below the threshold");
         dirty.store(800, Relaxed);
         queued.store(QUEUE_BYTES_MAX, Relaxed);
         assert_eq!(

@@ -1,7 +1,8 @@
-//! The index of aborted transactions: a `.txnindex` file beside each segment that has abort markers.
+//! The index of aborted transactions: a `.txnindex` file next to each segment that contains abort markers.
 //!
-//! Readers are served from memory. The files only spare the next start the reading of the whole log, so they are never synced:
-//! the partition's checkpoint has their checksums, and if one does not match, the log is read after all.
+//! Fetches use the index in memory. The files only save the next start from scanning the entire log, so they
+//! are never synced. The partition's checkpoint stores their checksums, and the log is scanned if one does not
+//! match.
 
 use super::segment::{ABORTED_EXTENSION, file_name};
 use super::{Log, LogError};
@@ -11,10 +12,12 @@ use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::{Aborted, AbortedIndex};
 use serde::{Deserialize, Serialize};
 
-/// As in Kafka: version 0 in two bytes, then producer id, first offset, marker's offset and stable offset, big-endian.
+/// The size of one `.txnindex` entry. The layout is Kafka's: a two-byte version (0), then the producer id,
+/// first offset, marker offset and last stable offset, all big-endian.
 const ENTRY_BYTES: usize = 34;
 
-/// What the file of one segment begins with.
+/// The entry count and checksum of the valid prefix of one segment's `.txnindex` file. The partition's
+/// checkpoint stores them to verify the file at the next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortedFile {
     segment: Offset,
@@ -24,7 +27,8 @@ pub struct AbortedFile {
 }
 
 impl Log {
-    /// Writes the files whose entries have changed. Returns what a checkpoint needs to trust them.
+    /// Writes the `.txnindex` files whose entries have changed. Returns the checksums of all files, for the
+    /// partition's checkpoint.
     pub(crate) fn save_aborted(&mut self, index: &AbortedIndex) -> Result<Vec<AbortedFile>, LogError> {
         let mut files = Vec::new();
         for at in 0..self.segments.len() {
@@ -64,7 +68,8 @@ impl Log {
         written.map(|()| crc32c(&bytes)).map_err(LogError::io("write", &path))
     }
 
-    /// Reads what [`Log::save_aborted`] wrote; `None` if any of it is lost or damaged.
+    /// Loads the `.txnindex` files that [`Log::save_aborted`] wrote. Returns `None` if any file is missing or
+    /// does not match its checksum.
     pub(crate) fn load_aborted(&mut self, files: &[AbortedFile]) -> Option<AbortedIndex> {
         let mut entries = Vec::new();
         for expected in files.iter().filter(|file| file.marker_last >= self.log_start) {

@@ -1,4 +1,4 @@
-//! Appending batches to a log, several of them in one write.
+//! Appends record batches to a log, and combines consecutive batches into one write.
 
 use super::scan::Located;
 use super::{Log, LogError};
@@ -8,31 +8,33 @@ use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 use std::io::{self, IoSlice};
 
-/// How many of the newest batches' places are kept in memory: consumers at the tail never touch the index.
+/// The number of most recent batches whose file positions are cached, so that consumers at the tail never read
+/// the index.
 const RECENT_MAX: usize = 32;
 
-/// What an append did.
+/// The result of a successful append to a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of the first record.
+    /// The offset of the first appended record.
     pub base_offset: Offset,
-    /// The log end now.
+    /// The log end offset after the append.
     pub end: Offset,
-    /// Whether a segment was finished: it is time to flush it ([`FlushScope::Sealed`](super::FlushScope::Sealed)).
+    /// Whether the append sealed a segment. The caller should then flush that segment
+    /// ([`FlushScope::Sealed`](super::FlushScope::Sealed)).
     pub has_rolled: bool,
 }
 
-/// An append whose outcome the disk owes.
+/// An append that was submitted to the disk and has not completed yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingAppend {
     pub(super) id: OpId,
     pub(super) appended: Appended,
-    /// Where its first batch lies in the active segment.
+    /// The byte position of the append's first batch in the active segment.
     position: u64,
     submitted_at: Timestamp,
 }
 
-/// A batch that is to be written: `head` and then `rest` are exactly the batch of the header.
+/// A batch to append. `head` followed by `rest` is exactly the batch that `header` describes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NewBatch<'a> {
     pub(super) header: &'a BatchHeader,
@@ -50,17 +52,19 @@ impl<'a> NewBatch<'a> {
     }
 }
 
-/// Whether a batch may follow one that ends at `end` in `epoch`.
+/// Returns whether the batch may be appended to a log that ends at `end` in leader epoch `epoch`: neither its
+/// offsets nor its epoch may go backwards.
 fn continues(header: &BatchHeader, end: Offset, epoch: LeaderEpoch) -> bool {
     header.base_offset >= end && header.leader_epoch >= epoch && header.last_offset_delta >= 0
 }
 
 impl Log {
-    /// Writes a batch behind the last one: `head` and then `rest`, together exactly the batch of this header.
-    /// The bytes go to the page cache by one call and are not copied.
+    /// Appends one batch. `head` followed by `rest` must be exactly the batch that `header` describes. One
+    /// system call writes both to the page cache, without an intermediate copy.
     ///
-    /// `Pending` means that the batch is in order but its outcome is not known: hold what depends on it, append
-    /// nothing more, and call [`Log::complete`] when the disk has told. After an error the log is poisoned.
+    /// `Pending` means that the batch is ordered but the result is not known yet. The caller must then defer
+    /// everything that depends on the batch, append nothing more, and call [`Log::complete_append`] with the
+    /// disk's result. An I/O error poisons the log.
     pub fn append(
         &mut self,
         header: &BatchHeader,
@@ -72,8 +76,8 @@ impl Log {
         self.append_leading(&[NewBatch { header, head, rest }], now).1
     }
 
-    /// As [`Log::append`], for the first batch and all behind it that belong into the same segment. Also returns how many
-    /// batches the outcome is about.
+    /// Like [`Log::append`], but writes the first batch together with all following batches that fit into the
+    /// same segment. Also returns the number of batches that the result applies to.
     pub fn append_together(
         &mut self,
         batches: &[StampedBatch],
@@ -104,7 +108,8 @@ impl Log {
         (batches.len(), self.write(batches, has_rolled, now))
     }
 
-    /// Checks that the batch may come next, and begins a new segment if it needs one. Whether it did.
+    /// Checks that the batch may be appended next, and rolls a new segment if the batch needs one. Returns
+    /// whether it rolled.
     fn make_room(&mut self, header: &BatchHeader, now: Timestamp) -> Result<bool, LogError> {
         self.check_writable()?;
         let end = self.end();
@@ -115,8 +120,8 @@ impl Log {
         if !self.active().should_roll(header, &self.config, now) {
             return Ok(false);
         }
-        // A segment begins where the one before ends. Only a leap that the offsets of one segment cannot span
-        // leaves a gap.
+        // A segment starts where the previous one ends. A gap remains only after a jump in offsets that is too
+        // large for one segment.
         let is_leap = header.last_offset().0 - end.0 > i64::from(i32::MAX);
         self.roll_to(if is_leap { header.base_offset } else { end }, now)?;
         Ok(true)
@@ -151,17 +156,20 @@ impl Log {
         Submitted::Pending(id)
     }
 
-    /// An append at `position` has succeeded. The first of a segment is always noted, so that no file can go unnoticed.
+    /// Records the log end offset in the `log-ends` file after a successful append at `position`, subject to a
+    /// rate limit. A segment's first append is always recorded, so that recovery detects any missing segment
+    /// file.
     fn note_end(&self, position: u64, now: Timestamp) {
         if !self.is_deleted && (position == 0 || self.points.ends.take_turn(now)) {
             self.points.ends.note(self.tp, self.end());
         }
     }
 
-    /// Takes the outcome of an append that was `Pending`.
+    /// Completes the pending append with the disk's result. On an error, removes the append's batches and
+    /// poisons the log.
     pub(crate) fn complete(&mut self, id: OpId, result: io::Result<()>) -> Result<Appended, LogError> {
-        let pending = self.pending.take().expect("only a pending append has an outcome to come");
-        assert_eq!(pending.id, id, "the outcome is that of the pending append");
+        let pending = self.pending.take().expect("only a pending append can complete");
+        assert_eq!(pending.id, id, "the completion belongs to the pending append");
         if result.is_err() {
             self.recent.clear();
             self.active_mut().withdraw(pending.position, pending.appended.base_offset);
@@ -172,7 +180,7 @@ impl Log {
         Ok(pending.appended)
     }
 
-    /// Nothing was appended for a while: gives back the disk space that a busy log reserves.
+    /// Releases the disk space that a busy log preallocates. Called when nothing has been appended for a while.
     pub fn note_quiet(&mut self) -> Result<(), LogError> {
         if self.is_deleted || self.pending.is_some() {
             return Ok(());

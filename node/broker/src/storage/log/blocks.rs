@@ -1,52 +1,57 @@
-//! The blocks of a segment file before and behind its writer: what is reserved ahead, and what is on its way to the
-//! device already. Nothing here changes a byte that is read.
+//! Preallocation and writeback bookkeeping for a segment file: the blocks reserved after the write position,
+//! and the bytes already queued for writeback. Nothing in this module changes the file's content.
 //!
-//! Reserving ahead spares a growing file many small extents. It spares a sync nothing that could be measured: the new
-//! length is journaled either way. So it is done where `preallocate` asks for it, in proportion to what the segment
-//! holds, and the rest is given back when the segment or the process ends. What a killed process leaves reserved the
-//! next start gives back ([`is_reserved_beyond`]).
+//! Preallocation saves a growing file from many small extents. It does not measurably speed up a sync, because
+//! the new length is journaled either way. It is therefore done when `preallocate` is set, in proportion to the
+//! segment's size, and the unused space is released when the segment is sealed or the process stops. The next
+//! start releases any space that a killed process left reserved ([`has_excess_allocation`]).
 //!
-//! A long write into reserved blocks also takes a fifth less CPU time. So a busy log reserves a few MB without being asked, and
-//! gives them back once it is quiet.
+//! A large write into preallocated blocks also takes a fifth less CPU time. A busy log therefore preallocates a
+//! few MB even without the setting, and releases them when it becomes idle.
 
 use super::LogConfig;
 use crate::storage::disk::{DirEntry, Disk, DiskFile, OpenMode, is_full};
 use std::io;
 use std::path::Path;
 
-/// A smaller segment reserves nothing: most partitions stay small.
+/// The segment size below which no space is preallocated, because most partitions stay small.
 const RESERVING_BYTES_MIN: u64 = 64 << 10;
 
-/// A log is busy once it has grown by so much without being quiet. It then reserves so much ahead.
+/// The number of bytes that a segment must grow without an idle period to count as busy. A busy log
+/// preallocates `BUSY_STEP_BYTES` at a time.
 const BUSY_BYTES_MIN: u64 = 16 << 20;
 const BUSY_STEP_BYTES: u64 = 4 << 20;
 
-/// How much is appended before the device is asked to write it: late enough that small logs cost no extra call.
+/// The number of appended bytes after which a range is queued for writeback. It is large enough that small logs
+/// cause no extra system call.
 const WRITEBACK_BYTES: u64 = 8 << 20;
 
-/// What a file system may count beyond a file's length although nobody reserved it: block maps, and large blocks.
+/// The maximum space that a file system may allocate beyond a file's length without any preallocation, for
+/// block maps and large blocks.
 const UNRESERVED_BYTES_MAX: u64 = 64 << 10;
 
-/// What was asked of the file system for one segment.
+/// The preallocation and writeback state of one segment file.
 #[derive(Debug)]
 pub(super) struct Blocks {
-    /// Blocks are reserved up to here. 0 if none are.
+    /// The file position up to which blocks are preallocated. 0 if none are.
     reserved: u64,
-    /// The file system cannot reserve, or has no room for more: it is not asked again for this segment.
+    /// Whether preallocation failed because it is unsupported or the disk is full. It is then not attempted
+    /// again for this segment.
     is_refused: bool,
-    /// Up to here the device has been asked to write.
+    /// The file position up to which the data has been queued for writeback.
     written_back: u64,
-    /// The file's size when its log was last quiet.
+    /// The file's size when its log was last idle.
     quiet_size: u64,
 }
 
 impl Blocks {
-    /// Of a file that holds `size` bytes already.
+    /// Creates the state for a segment file that already contains `size` bytes.
     pub(super) const fn new(size: u64) -> Self {
         Self { reserved: 0, is_refused: false, written_back: size, quiet_size: size }
     }
 
-    /// `more` bytes are about to be written behind `size`.
+    /// Preallocates space, if the settings or the write rate call for it, before `append_bytes` are appended to
+    /// a file of `size` bytes.
     pub(super) fn before_append(&mut self, file: &dyn DiskFile, size: u64, more: u64, config: &LogConfig) {
         let (spare, step_max) = (u64::from(config.spare_bytes), u64::from(config.preallocate_bytes));
         if spare > 0 {
@@ -55,7 +60,8 @@ impl Blocks {
         let is_busy = size.saturating_sub(self.quiet_size) >= BUSY_BYTES_MIN;
         let step_max = if is_busy { step_max.max(BUSY_STEP_BYTES) } else { step_max };
         if step_max == 0 {
-            // The setting may have been on a moment ago. If the blocks stay, the next start gives them back.
+            // The setting may just have been switched off. If releasing the blocks fails, the next start
+            // releases them.
             let _ = self.give_back(file, size);
             return;
         }
@@ -70,15 +76,15 @@ impl Blocks {
         match file.preallocate(from, until - from) {
             Ok(()) => self.reserved = until,
             Err(_) => {
-                // A part may have been reserved, of a device that has no more.
+                // The call may have reserved part of the range before the device filled up.
                 (self.is_refused, self.reserved) = (true, until);
                 let _ = self.give_back(file, size);
             }
         }
     }
 
-    /// Keeps at least half of what the log is to have ahead. On a full disk that is what there is: the next append asks
-    /// again.
+    /// Preallocates `spare` bytes after `end` once less than half of that remains reserved. If the disk is
+    /// full, the existing reservation stays and the next append retries.
     fn keep_spare(&mut self, file: &dyn DiskFile, end: u64, spare: u64) {
         if self.reserved < end + spare / 2 && !self.is_refused {
             match file.preallocate(end, spare) {
@@ -88,8 +94,8 @@ impl Blocks {
         }
     }
 
-    /// The file holds `size` bytes now. Where the range begins that the device is to write next, and its length, if there
-    /// is enough.
+    /// Returns the position and length of the next range to write back, given that the file now has `size`
+    /// bytes. Returns `None` until at least `WRITEBACK_BYTES` have accumulated.
     pub(super) fn due(&mut self, size: u64) -> Option<(u64, u64)> {
         let (from, len) = (self.written_back, size - self.written_back);
         (len >= WRITEBACK_BYTES).then(|| {
@@ -98,7 +104,7 @@ impl Blocks {
         })
     }
 
-    /// The file was cut to `size`, which frees every block behind it.
+    /// Records that the file was truncated to `size`, which frees every block after that position.
     pub(super) const fn cut(&mut self, size: u64) {
         self.reserved = 0;
         if self.written_back > size {
@@ -106,30 +112,31 @@ impl Blocks {
         }
     }
 
-    /// Gives back what is reserved beyond `size`, where the file ends.
+    /// Releases the preallocated space after `size`, which must be the file's length.
     pub(super) fn give_back(&mut self, file: &dyn DiskFile, size: u64) -> io::Result<()> {
         if std::mem::take(&mut self.reserved) > size { file.truncate(size) } else { Ok(()) }
     }
 
-    /// Nothing was appended for a while, and the file holds `size` bytes.
+    /// Records that the log is idle at a file size of `size`, so that it no longer counts as busy.
     pub(super) const fn note_quiet(&mut self, size: u64) {
         self.quiet_size = size;
     }
 
-    /// Whether something may be reserved.
+    /// Returns whether the file may have preallocated blocks.
     pub(super) const fn are_reserved(&self) -> bool {
         self.reserved > 0
     }
 }
 
-/// Whether a file takes so much more of the device than it holds, and than it is to have, that somebody reserved more.
+/// Returns whether `file` has leftover preallocated space: it occupies more than its length, `spare_bytes` and
+/// normal file system overhead together.
 pub(super) const fn is_reserved_beyond(file: &DirEntry, spare_bytes: u32) -> bool {
     file.allocated > file.len.saturating_add(spare_bytes as u64 + UNRESERVED_BYTES_MAX)
 }
 
-/// Gives back what was left reserved behind a file of `len` bytes.
+/// Releases leftover preallocated space after the end of a file of `len` bytes. Logs a warning on failure.
 pub(super) fn give_back_left(disk: &dyn Disk, path: &Path, len: u64) {
     if let Err(error) = disk.open(path, OpenMode::Write).and_then(|file| file.truncate(len)) {
-        tracing::warn!(path = %path.display(), %error, "disk space that was reserved for a log stays reserved");
+        tracing::warn!(path = %path.display(), %error, "failed to release preallocated disk space of a log");
     }
 }

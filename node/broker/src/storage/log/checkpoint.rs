@@ -1,9 +1,10 @@
-//! Recovery points: what of each log is known to be on the device, in one checksummed file per data directory.
+//! Recovery points: how much of each log is known to be durable, stored in one checksummed file for each data
+//! directory.
 //!
-//! The file also is the clean-shutdown marker: it says whether the last process ended in order, and which page
-//! cache it wrote to. It is rewritten as "not clean" before any log is opened (ST-02). It is always replaced
-//! whole: write new, sync, rename, sync the directory. Losing it never means point zero: it is
-//! [rebuilt](super::rebuilding) from the logs.
+//! The file is also the clean-shutdown marker. It records whether the last process shut down cleanly, and which
+//! page cache it wrote to. It is rewritten as "not clean" before any log is opened (ST-02). Every write
+//! replaces the entire file atomically: write a new file, sync, rename, sync the directory. A lost file does
+//! not reset the points to zero; it is [rebuilt](super::rebuilding) from the logs.
 
 use super::data_dir::LOCK_FILE;
 use super::error::{Corruption, LogError};
@@ -19,87 +20,95 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The file's name within the data directory.
+/// The name of the recovery points file in the data directory.
 pub(crate) const RECOVERY_POINTS_FILE: &str = "recovery-points";
 
 const MAGIC: &[u8; 8] = b"HWPOINTS";
-/// Version 2 added the broker epoch at the end.
+/// The format version of the recovery points file. Version 2 added the broker epoch at the end.
 const VERSION: u8 = 2;
 const HEADER_BYTES: usize = 13;
-/// About 5 million partitions.
+/// The maximum size of the recovery points file that is read, enough for about 5 million partitions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// What a file that was rebuilt has in place of the id of a page cache.
+/// The placeholder that a rebuilt recovery points file stores instead of a page cache id.
 const REBUILT: &str = "rebuilt";
 
-/// A place in a log's files.
+/// A byte position in a log: a segment, and a position in that segment's file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RecoveryPlace {
-    /// The segment, by its base offset.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// The position in its file.
+    /// The byte position in the segment's file.
     pub position: u64,
 }
 
-/// What is known about one log.
+/// The persisted state of one log: its start offset, and how far it is flushed and compacted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryPoint {
-    /// The log start: records below it were deleted.
+    /// The log start offset. Records below it were deleted.
     pub log_start: Offset,
-    /// Everything below is on the device: what is missing or bad there is corruption, never a torn tail.
+    /// The offset below which all records are durable. Missing or invalid data below it is corruption, never a
+    /// torn tail.
     pub flushed: Offset,
-    /// Up to here the files are on the device: offsets are not under the batches' checksums and may rot.
+    /// The file position up to which the log is durable. It is stored in addition to `flushed` because batch
+    /// checksums do not cover offsets, so an offset on disk may be corrupt undetected.
     pub place: RecoveryPlace,
-    /// Everything below has been compacted, as far as the topic's policy is that.
+    /// The offset below which the log has been compacted, if the topic's cleanup policy includes compaction.
     pub cleaned: Offset,
 }
 
-/// What the process before left behind.
+/// Describes how the previous process on this data directory ended, and whether its writes can have been lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastRun {
-    /// Whether it ended in order, having flushed everything.
+    /// Whether the previous process shut down cleanly, after flushing everything.
     pub was_clean: bool,
-    /// Whether the page cache it wrote to is still there: it died, but the machine did not, the volume stayed mounted, and
-    /// this directory is no copy.
+    /// Whether the page cache that the previous process wrote to still exists: the machine did not reboot, the
+    /// volume stayed mounted, and this directory is not a copy. Also set if the recovery points were rebuilt.
     pub is_page_cache_kept: bool,
-    /// The registration under which everything was written that is here, if nothing of it can be lost (KIP-966).
+    /// The broker epoch under which the directory's data was written, or `None` if some of that data may have
+    /// been lost (KIP-966).
     pub broker_epoch: Option<BrokerEpoch>,
-    /// The last registration that a process here heard of, whatever was lost since.
+    /// The broker epoch stored in the recovery points file, even if data may have been lost since it was
+    /// stored.
     pub known_epoch: Option<BrokerEpoch>,
 }
 
+/// The decoded content of the recovery points file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Content {
     is_clean: bool,
     page_cache_id: String,
     points: SortedMap<TopicPartition, RecoveryPoint>,
-    /// The last registration of this directory's broker since when nothing was lost.
+    /// The epoch of this broker's last registration. Cleared when unflushed data may have been lost.
     broker_epoch: Option<BrokerEpoch>,
 }
 
-/// The recovery points of a data directory. Shared by its logs; a leaf lock.
+/// The recovery points of all logs in a data directory, shared by those logs. No lock outside this type is
+/// acquired while one of its locks is held.
 #[derive(Debug)]
 pub struct RecoveryPoints {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The page cache of this process.
+    /// The id of the page cache that this process writes to.
     page_cache_id: String,
     content: Mutex<Content>,
-    /// What the file says of each log. Held across a write, so that an older content never replaces a newer one.
+    /// The flushed offset of each log as last written to the file. The lock is held during a write, so that
+    /// older content never replaces newer content.
     written: Mutex<SortedMap<TopicPartition, Offset>>,
-    /// What is known of the logs behind their points.
+    /// The end offsets that the logs are known to have reached, which may be after their recovery points.
     pub(super) ends: LogEnds,
 }
 
 impl RecoveryPoints {
-    /// Writes the first file of a new data directory.
+    /// Writes the initial recovery points file of a new data directory.
     pub(super) fn create(disk: Arc<dyn Disk>, dir: &Path) -> Result<(), LogError> {
         let path = dir.join(RECOVERY_POINTS_FILE);
         let bytes = encode(&Content { is_clean: true, ..Content::default() });
         replace_file(&*disk, &path, &bytes).map_err(LogError::io("write", &path))
     }
 
-    /// Writes a file in place of one that is lost. It names no registration, so the cluster counts the stop as unclean.
+    /// Writes a recovery points file with the rebuilt `points`, to replace a lost file. It contains no broker
+    /// epoch, so the cluster treats the last shutdown as unclean.
     pub(super) fn create_with(
         disk: &dyn Disk,
         dir: &Path,
@@ -110,13 +119,15 @@ impl RecoveryPoints {
         replace_file(disk, &path, &bytes).map_err(LogError::io("write", &path))
     }
 
-    /// The points of the write before the last, if [`replace_file`] has left them.
+    /// Reads the previous version of the recovery points, which [`replace_file`] leaves in the `.new` file.
+    /// Returns an empty map if that file is missing or damaged.
     pub(super) fn previous(disk: &dyn Disk, dir: &Path) -> SortedMap<TopicPartition, RecoveryPoint> {
         let path = dir.join(RECOVERY_POINTS_FILE).with_extension("new");
         read_content(disk, &path).map(|content| content.points).unwrap_or_default()
     }
 
-    /// Reads the file and at once replaces it by one that says "not clean".
+    /// Reads the recovery points file and immediately rewrites it as "not clean". Also returns how the previous
+    /// process ended.
     pub(super) fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<(Arc<Self>, LastRun), LogError> {
         let path = dir.join(RECOVERY_POINTS_FILE);
         let mut content = read_content(&*disk, &path)?;
@@ -131,11 +142,12 @@ impl RecoveryPoints {
         };
         let was_killed = !last_run.was_clean && last_run.is_page_cache_kept;
         let ends = LogEnds::open(&*disk, dir, was_killed);
-        // Nothing shows that there was a power cut, so damage in a log is reported, and not cut off as a torn tail.
+        // A rebuilt file gives no evidence of a power loss, so damage in a log is reported instead of truncated
+        // as a torn tail.
         last_run.is_page_cache_kept |= content.page_cache_id == REBUILT;
         let is_complete = guard!(LostTailEndsLife, last_run.was_clean || last_run.is_page_cache_kept);
         if !is_complete {
-            // What was not flushed may be gone, and stays gone however this process ends.
+            // Unflushed data may be lost, and that remains true however this process ends.
             (content.broker_epoch, last_run.broker_epoch) = (None, None);
         }
         let needs_recovery =
@@ -150,8 +162,8 @@ impl RecoveryPoints {
         Ok((Arc::new(points), last_run))
     }
 
-    /// What the file says of each log, and whether the last process ended in order. Changes nothing: for looking at
-    /// data that may be another process's.
+    /// Reads each log's recovery point, and whether the last shutdown was clean. Modifies nothing, so it can
+    /// inspect a directory that another process is using.
     pub fn read(
         disk: &dyn Disk,
         dir: &Path,
@@ -160,15 +172,15 @@ impl RecoveryPoints {
         Ok((content.points, content.is_clean))
     }
 
-    /// Every log was opened, and cut where a power cut tore it: from the next write on the file may say that it was
-    /// this page cache they were written to. Not before: a crash in the middle of recovery leaves torn logs behind,
-    /// which the next start must not take for corruption.
+    /// Records that every log has been opened and its torn tail truncated, so that later writes of the file
+    /// store the current page cache id. This must not happen earlier: a crash during recovery leaves torn logs,
+    /// which the next start must not mistake for corruption.
     pub(crate) fn logs_are_recovered(&self) {
         self.content.lock().page_cache_id.clone_from(&self.page_cache_id);
     }
 
-    /// Remembers the registration of the process that writes here from now on. On the device once this returns; a
-    /// process that dies before has stopped uncleanly.
+    /// Persists the broker epoch under which this process writes from now on. The epoch is durable on return. A
+    /// crash before that counts as an unclean shutdown.
     pub(crate) fn remember_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), LogError> {
         if self.content.lock().broker_epoch.replace(epoch) == Some(epoch) {
             return Ok(());
@@ -176,28 +188,29 @@ impl RecoveryPoints {
         self.write()
     }
 
-    /// What is known of a log; `None` if it was made after the last write.
+    /// Returns the recovery point of a log, or `None` if it has none, for example because the previous process
+    /// created the log after its last write of the file.
     pub(crate) fn point(&self, tp: TopicPartition) -> Option<RecoveryPoint> {
         self.content.lock().points.get(&tp).copied()
     }
 
-    /// Every log known.
+    /// Returns the recovery points of all logs.
     pub fn all(&self) -> Vec<(TopicPartition, RecoveryPoint)> {
         self.content.lock().points.iter().map(|(tp, point)| (*tp, *point)).collect()
     }
 
-    /// Notes a log's point; [`RecoveryPoints::write`] makes it last.
+    /// Sets a log's recovery point in memory. [`RecoveryPoints::write`] persists it.
     pub fn note(&self, tp: TopicPartition, point: RecoveryPoint) {
         self.content.lock().points.insert(tp, point);
     }
 
-    /// Forgets a deleted log.
+    /// Removes the recovery point and the recorded end offset of a deleted log.
     pub fn forget(&self, tp: TopicPartition) {
         self.content.lock().points.remove(&tp);
         self.ends.forget(tp);
     }
 
-    /// Replaces the file by what is noted now. Returns once it is on the device.
+    /// Replaces the file with the recovery points in memory. The file is durable on return.
     pub fn write(&self) -> Result<(), LogError> {
         self.write_locked(&mut self.written.lock())
     }
@@ -213,7 +226,7 @@ impl RecoveryPoints {
         Ok(())
     }
 
-    /// Writes the file unless it already says that the log is flushed up to `end`.
+    /// Writes the recovery points file, unless it already records that the log is flushed up to `end`.
     pub(super) fn ensure_flushed(&self, tp: TopicPartition, end: Offset) -> Result<(), LogError> {
         let mut written = self.written.lock();
         if written.get(&tp).is_some_and(|flushed| *flushed >= end) {
@@ -222,7 +235,8 @@ impl RecoveryPoints {
         self.write_locked(&mut written)
     }
 
-    /// The last write of a process that has flushed and noted every log.
+    /// Writes the file with the clean-shutdown marker set. This is the last write of a process, after it has
+    /// flushed every log and updated its recovery point.
     pub(super) fn write_clean(&self) -> Result<(), LogError> {
         self.content.lock().is_clean = true;
         let written = self.write();
@@ -230,8 +244,8 @@ impl RecoveryPoints {
         written
     }
 
-    /// Lowers a log's point on the device before the log is cut below it: a crash between the two must not look
-    /// like lost records.
+    /// Durably lowers a log's recovery point. Must be called before the log is truncated below the point, so
+    /// that a crash between the two steps does not look like lost records.
     pub(super) fn lower(&self, tp: TopicPartition, flushed: Offset, end: Offset) -> Result<(), LogError> {
         {
             let mut content = self.content.lock();
@@ -325,7 +339,7 @@ mod tests {
         points.write().unwrap();
 
         let (points, last) = RecoveryPoints::open(disk.clone(), dir.path()).unwrap();
-        assert!(!last.was_clean, "the marker goes before anything is opened");
+        assert!(!last.was_clean, "the marker is cleared before any log is opened");
         assert!(last.is_page_cache_kept);
         assert_eq!(points.point(tp(1)), Some(point(10)));
         points.write_clean().unwrap();
@@ -351,11 +365,11 @@ mod tests {
         points.write_clean().unwrap();
         assert_eq!(open().1.broker_epoch, Some(BrokerEpoch(7)));
 
-        // The machine died: its next boot has another page cache.
+        // Simulate a machine crash: the next boot has a different page cache.
         points.content.lock().page_cache_id = "another boot".to_owned();
         points.write().unwrap();
         assert_eq!(open().1.broker_epoch, None);
-        assert_eq!(open().1.broker_epoch, None, "what is lost does not come back");
+        assert_eq!(open().1.broker_epoch, None, "a cleared epoch stays cleared");
     }
 
     #[test]
@@ -384,8 +398,8 @@ mod tests {
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 0x10;
-            assert!(decode(&bad).is_err(), "a flipped bit in byte {at} goes unnoticed");
-            assert!(decode(&good[..at]).is_err(), "a file cut at {at} goes unnoticed");
+            assert!(decode(&bad).is_err(), "a flipped bit in byte {at} is not detected");
+            assert!(decode(&good[..at]).is_err(), "a file truncated at {at} is not detected");
         }
     }
 

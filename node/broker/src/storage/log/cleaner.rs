@@ -1,21 +1,27 @@
-//! Compaction: of each key only the newest record stays, at its own offset.
+//! Log compaction: retains only the newest record of each key, at its original offset.
 //!
-//! A [`Cleaning`] is one pass over one log. It reads finished segments only and writes copies, so it needs no
-//! lock; each finished copy takes its segments' place under the cell's lock ([`Log::swap_cleaned`]).
+//! A [`CleaningPass`] is one pass over one log. It reads only sealed segments and writes cleaned copies, so it
+//! needs no lock. Each completed copy replaces its source segments under the cell's lock
+//! ([`Log::swap_cleaned`]).
 //!
 //! ```text
 //! lock:    let mut cleaning = log.plan_cleaning(bound, ..)?
 //! no lock: loop { match cleaning.step(bytes)? { More => {}, Swap => lock: log.swap_cleaned(&mut cleaning)?, Done => break } }
 //! lock:    log.finish_cleaning(cleaning)
 //! ```
-//! What stays whatever its keys: [markers](super::markers) that are still needed (ST-09), everything at or above the
-//! bound (high watermark, last stable offset, active segment), the last batch of each copy
-//! and the last batches of each live producer, emptied, so that end offsets and sequences are never lost (ST-10). Tombstones stay
-//! for `delete.retention.ms` behind the first pass that saw them as newest; the batch says until when (KIP-534). They also
-//! stay while a replica is away ([`Cleaning::dropping_tombstones`]).
+//! Compaction retains the following regardless of keys:
 //!
-//! A copy is written as `.cleaned`, synced, renamed to `<base>-<end>.swap`; from then on a crash completes the
-//! swap, before it a crash drops the copy.
+//! - [Transaction markers](super::markers) that are still needed (ST-09).
+//! - Everything at or above the bound (high watermark, last stable offset, active segment).
+//! - The last batch of each copy and the last batches of each live producer, if necessary as empty batches, so
+//!   that end offsets and sequence numbers are never lost (ST-10).
+//!
+//! A tombstone is retained for `delete.retention.ms` after the first pass that saw it as its key's newest
+//! record. The batch stores that deadline as its delete horizon (KIP-534). Tombstones are also retained while a
+//! replica is offline ([`CleaningPass::with_tombstone_removal`]).
+//!
+//! A copy is written as `.cleaned`, synced, and renamed to `<base>-<end>.swap`. After a crash, recovery
+//! completes the swap if the rename happened, and otherwise deletes the copy.
 
 use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
@@ -36,42 +42,44 @@ use highwater_core::time::Timestamp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a pass may do and must spare.
+/// The limits of one compaction pass, and the batches that it must retain.
 #[derive(Clone, Debug)]
 pub struct CleaningRules {
-    /// Nothing at or above is touched: the lower of high watermark and last stable offset.
+    /// The offset at and above which nothing is compacted: the lower of the high watermark and the last stable
+    /// offset.
     pub bound: Offset,
-    /// The batches by which live idempotent producers are known. They stay, if only as empty headers.
+    /// The batches that carry the state of live idempotent producers. Compaction retains them, at least as
+    /// empty headers.
     pub producer_batches: ProducerBatches,
-    /// How many keys a pass remembers; more need another pass.
+    /// The maximum number of keys in the pass's offset map. A log with more dirty keys needs another pass.
     pub keys_max: usize,
 }
 
-/// What a step came to.
+/// The result of one step of a compaction pass, which determines the caller's next call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleaningStep {
-    /// The budget is used up; step again.
+    /// The step has used up its byte budget. Call [`CleaningPass::step`] again.
     More,
-    /// A copy is ready: [`Log::swap_cleaned`] comes next.
+    /// A cleaned segment is ready. Call [`Log::swap_cleaned`] next.
     Swap,
-    /// Everything is cleaned: [`Log::finish_cleaning`] comes next.
+    /// The pass is complete. Call [`Log::finish_cleaning`] next.
     Done,
 }
 
-/// What a pass did.
+/// The byte and record counts of one compaction pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleaningStats {
-    /// Bytes of batches read for copying.
+    /// The bytes of batches read from the source segments while copying.
     pub bytes_read: u64,
-    /// Bytes of batches in the copies.
+    /// The bytes of batches written to the cleaned segments.
     pub bytes_written: u64,
-    /// Records that went.
+    /// The number of records that compaction removed.
     pub records_dropped: u64,
-    /// Records that stayed.
+    /// The number of records that compaction examined and retained.
     pub records_kept: u64,
 }
 
-/// A finished segment as the pass found it.
+/// A snapshot of a sealed segment that a compaction pass reads, taken when the pass was planned.
 #[derive(Clone, Debug)]
 struct Source {
     base: Offset,
@@ -80,11 +88,11 @@ struct Source {
     file: Arc<SegmentFile>,
 }
 
-/// The segments that become one, and the copy that takes their place.
+/// A cleaned segment that is being written, with the consecutive source segments that it will replace.
 #[derive(Debug)]
 struct Copy {
     sources: Vec<Source>,
-    /// Which source is being read.
+    /// The index in `sources` of the segment that is being read.
     source: usize,
     batches: Option<Batches>,
     file: Arc<SegmentFile>,
@@ -93,7 +101,8 @@ struct Copy {
     buffer: Vec<u8>,
 }
 
-/// One pass over one log; see the [module](self).
+/// One compaction pass over one log. It first builds an offset map from the dirty segments, and then copies the
+/// retained records into cleaned segments. See the [module](self).
 #[derive(Debug)]
 pub struct Cleaning {
     tp: TopicPartition,
@@ -107,16 +116,17 @@ pub struct Cleaning {
     generation: u64,
     flush: Option<FlushJob>,
     is_flushed: bool,
-    /// Dirty segments still to be mapped, and the reader of the first of them.
+    /// The dirty segments whose keys are not in the offset map yet, newest first. `map_reader` reads the last
+    /// element.
     unmapped: Vec<Source>,
     mapping: Option<Batches>,
     first_dirty: Offset,
     newest: NewestKeys,
-    /// Everything below is mapped.
+    /// The offset below which the keys of all dirty records are in the offset map.
     map_end: Offset,
     all: Vec<Source>,
     is_mapped: bool,
-    /// There are more dirty keys than this pass remembers.
+    /// Whether the log has more dirty keys than fit into this pass's offset map.
     is_partial: bool,
     groups: Vec<Vec<Source>>,
     copy: Option<Copy>,
@@ -124,13 +134,13 @@ pub struct Cleaning {
 }
 
 impl Log {
-    /// How far the log is clean.
+    /// Returns the offset below which the log has been compacted.
     pub const fn cleaned_through(&self) -> Offset {
         self.cleaned
     }
 
-    /// Plans a pass if it is worth it (Kafka's rules: dirty ratio and compaction lags). Finished segments below
-    /// the bound only.
+    /// Plans a compaction pass over the sealed segments below `rules.bound`. Returns `None` unless Kafka's
+    /// rules (dirty ratio and compaction lags) call for one.
     pub fn plan_cleaning(&mut self, rules: CleaningRules, now: Timestamp) -> Option<Cleaning> {
         if !self.config.is_compact_policy || self.poisoned.is_some() {
             return None;
@@ -140,7 +150,7 @@ impl Log {
         let dirty: Vec<Source> = all.iter().filter(|s| s.end > first_dirty).cloned().collect();
         let bytes = |sources: &[Source]| sources.iter().map(|s| s.size).sum::<u64>();
         let (dirty_bytes, all_bytes) = (bytes(&dirty), bytes(&all));
-        // More than the ratio, as in Kafka: at 1 it never is, which is how a log is kept from being cleaned.
+        // As in Kafka, the ratio must be exceeded. A ratio of 1 never is, which is how users disable cleaning.
         let least = u128::from(all_bytes) * u128::from(self.config.dirty_billionths_min);
         let is_dirty_enough = u128::from(dirty_bytes) * 1_000_000_000 > least;
         if dirty_bytes == 0 || !(is_dirty_enough || self.is_overdue(&dirty, now)) {
@@ -175,7 +185,8 @@ impl Log {
         })
     }
 
-    /// The finished segments below the bound whose records are older than `min.compaction.lag.ms`.
+    /// Returns the leading sealed segments below `bound` whose records are all older than
+    /// `min.compaction.lag.ms`.
     fn cleanable(&self, bound: Offset, now: Timestamp) -> Vec<Source> {
         let finished = &self.segments[..self.segments.len() - 1];
         let is_settled = |s: &&Segment| {
@@ -188,7 +199,7 @@ impl Log {
         sources.collect()
     }
 
-    /// Whether records have waited longer than `max.compaction.lag.ms` (KIP-354).
+    /// Returns whether the first batch of the dirty segments is older than `max.compaction.lag.ms` (KIP-354).
     fn is_overdue(&self, dirty: &[Source], now: Timestamp) -> bool {
         let Some(first) = dirty.first() else { return false };
         let segment = self.segments.iter().find(|s| s.base == first.base);
@@ -197,8 +208,8 @@ impl Log {
             .is_some_and(|batch| now.ms_since(batch.header.max_timestamp) > self.config.compaction_lag_ms_max)
     }
 
-    /// Puts a finished copy in its segments' place. `false` if the log has changed there meanwhile (truncation,
-    /// retention), and the copy was dropped.
+    /// Replaces the source segments with the pass's completed cleaned segment. Returns `false`, and discards
+    /// the cleaned segment, if truncation or retention has changed the sources meanwhile.
     pub fn swap_cleaned(&mut self, cleaning: &mut Cleaning) -> Result<bool, LogError> {
         self.check_writable()?;
         let Some(copy) = cleaning.copy.take() else { return Ok(false) };
@@ -215,7 +226,8 @@ impl Log {
         self.poison_on_error(swapped).map(|()| true)
     }
 
-    /// Where the sources are among the segments, if they still are, and flushed.
+    /// Returns the index of the first source in `segments`, or `None` unless all sources are still sealed
+    /// segments of the log and are flushed.
     fn position_of(&self, sources: &[Source]) -> Option<usize> {
         let base = sources.first()?.base;
         let first = self.segments.iter().position(|s| s.base == base)?;
@@ -227,7 +239,8 @@ impl Log {
 
     fn swap_files(&mut self, mut copy: Copy, first: usize, now: Timestamp) -> Result<(), LogError> {
         let (base, end) = copy.range();
-        // The copy lies below the recovery point on the device: there recovery knows that gaps are no tail.
+        // The cleaned segment must be below the persisted recovery point, where recovery does not mistake
+        // offset gaps for a torn tail.
         self.note_point();
         self.points.ensure_flushed(self.tp, end)?;
         let disk = self.context.disk.clone();
@@ -238,7 +251,7 @@ impl Log {
         sync_dir(&self.dir)?;
         let old: Vec<Segment> = self.segments.drain(first..first + copy.sources.len()).collect();
         for segment in &old {
-            // Whoever reads the old file goes on reading it.
+            // Keep the old file open for its current readers.
             let _ = segment.file.pin();
             self.remove_files(segment)?;
         }
@@ -255,7 +268,8 @@ impl Log {
         Ok(())
     }
 
-    /// Ends a pass that is done: the next one begins behind it.
+    /// Completes a compaction pass and returns its stats. The next pass starts at the offset where this pass's
+    /// offset map ended.
     pub fn finish_cleaning(&mut self, cleaning: Cleaning) -> CleaningStats {
         self.cleaned = self.cleaned.max(cleaning.map_end).min(self.end());
         self.note_point();
@@ -280,7 +294,7 @@ impl Copy {
         Ok(())
     }
 
-    /// Collects batches, and writes them once they have `write_bytes`.
+    /// Adds a batch to the cleaned segment's buffer, and writes the buffer once it holds `write_bytes`.
     fn put(&mut self, header: &BatchHeader, bytes: &[u8], write_bytes: usize) -> Result<(), LogError> {
         self.index.observe(self.size, header);
         self.size += bytes.len() as u64;
@@ -310,37 +324,42 @@ impl Copy {
 }
 
 impl Cleaning {
-    /// Tells the pass about the log's transactions, before its first step.
+    /// Provides the log's transaction state to the pass. Must be called before the first step.
     #[must_use]
     pub(crate) fn with_transactions(self, transactions: CleanedTransactions) -> Self {
         Self { transactions, ..self }
     }
 
-    /// Says before the first step whether tombstones age. If not, none goes and none gets a delete horizon.
+    /// Sets whether the pass may expire tombstones. If not, it removes none and gives none a delete horizon.
+    /// Must be called before the first step.
     #[must_use]
     pub fn dropping_tombstones(self, drops_tombstones: bool) -> Self {
         Self { drops_tombstones, ..self }
     }
 
-    /// The markers that the next swap may drop. Before it the replica has to forget their transactions: a reader would skip
-    /// the producer's records until a marker that never comes.
+    /// Takes the offsets of the transaction markers that the next swap may remove. The replica must forget
+    /// their transactions before the swap, or a consumer would skip the producer's records while waiting for a
+    /// marker that no longer exists.
     pub(crate) fn take_emptied(&mut self) -> SortedSet<Offset> {
         std::mem::take(&mut self.transactions.emptied)
     }
 
-    /// Whether the log has more dirty keys than this pass remembers: another pass is to follow.
+    /// Returns whether the log has more dirty keys than fit into this pass's offset map, so that another pass
+    /// is needed.
     pub(crate) const fn is_partial(&self) -> bool {
         self.is_partial
     }
 
-    /// Ends a pass that failed, or whose log is gone: what it had copied takes no disk any longer.
+    /// Ends a pass that failed or whose log was deleted, and deletes the files of its unfinished cleaned
+    /// segment.
     pub(crate) fn abandon(self) -> Result<(), LogError> {
         self.copy.map_or(Ok(()), |copy| copy.discard(&self.context))
     }
 
-    /// Goes on until about `bytes_max` bytes have been read, a copy is ready or everything is done.
+    /// Advances the pass until it has read about `bytes_max` bytes, a cleaned segment is ready, or the pass is
+    /// complete.
     ///
-    /// After an error the pass is over: [`Cleaning::abandon`] it. The log itself was not touched.
+    /// After an error, the caller must call [`CleaningPass::abandon`]. The log itself is unchanged.
     pub fn step(&mut self, bytes_max: u64) -> Result<CleaningStep, LogError> {
         if !self.is_flushed {
             if let Some(job) = &self.flush {
@@ -373,7 +392,7 @@ impl Cleaning {
         }
     }
 
-    /// Takes the keys of the next dirty batch into the map; answers the bytes read.
+    /// Adds the keys of the next dirty batch to the offset map. Returns the number of bytes read.
     fn map_batch(&mut self) -> Result<u64, LogError> {
         let Some(source) = self.unmapped.last().cloned() else {
             self.end_map();
@@ -395,7 +414,7 @@ impl Cleaning {
                     let keys = keys(bytes)
                         .map_err(|cause| source.corrupt(batch.position, batch.header.base_offset, cause))?;
                     if !self.newest.add(keys.iter().map(|(key, offset)| (&key[..], *offset))) {
-                        // The rest is for another pass.
+                        // The offset map is full. Leave the remaining records to another pass.
                         self.is_partial = true;
                         self.unmapped.clear();
                         self.end_map();
@@ -418,7 +437,8 @@ impl Cleaning {
         }
     }
 
-    /// Groups small neighbours into one copy each.
+    /// Ends the mapping phase, and groups small consecutive segments so that each group becomes one cleaned
+    /// segment.
     fn end_map(&mut self) {
         self.is_mapped = true;
         self.mapping = None;
@@ -453,7 +473,8 @@ impl Cleaning {
         Ok(Copy { sources, source: 0, batches: None, file, index, size: 0, buffer: Vec::new() })
     }
 
-    /// Copies what stays of the next batch; answers the bytes read, `None` at the end of the last source.
+    /// Copies the retained records of the next batch to the cleaned segment. Returns the number of bytes read,
+    /// or `None` at the end of the last source segment.
     fn copy_batch(&mut self) -> Result<Option<u64>, LogError> {
         let Some(mut copy) = self.copy.take() else { return Ok(None) };
         let copied = self.copy_batch_into(&mut copy);
@@ -501,7 +522,8 @@ impl Cleaning {
         }
     }
 
-    /// What stays of a batch.
+    /// Returns the batch with only its retained records, or `None` if the entire batch is dropped. A batch with
+    /// `is_last` set is never dropped.
     fn filter(
         &mut self,
         header: &BatchHeader,
@@ -546,9 +568,10 @@ impl Cleaning {
         Ok(Some((*batch.header(), batch.bytes().clone())))
     }
 
-    /// Whether a record is the newest of its key and no tombstone whose time is over.
+    /// Returns whether compaction retains `record`: it must be the newest record of its key, and not an expired
+    /// tombstone.
     fn stays(&self, record: &Record, is_expired: bool) -> bool {
-        // A record without a key has no place in a compacted log; Kafka's cleaner drops it, too.
+        // A record without a key is invalid in a compacted log. Kafka's cleaner also drops it.
         let Some(key) = &record.key else { return false };
         let is_newest = self.newest.offset(key).is_none_or(|newest| record.offset >= newest);
         is_newest && !(is_expired && self.is_ageing_tombstone(record))
@@ -571,13 +594,13 @@ impl Source {
     }
 }
 
-/// The next batch of a segment.
+/// Reads the next batch of a source segment, and converts a read error into a `LogError`.
 fn next_of<'a>(batches: &'a mut Batches, source: &Source) -> Result<Checked<'a>, LogError> {
     let (position, offset) = (batches.position, batches.offset);
     batches.next().map_err(|error| LogError::unreadable(&source.file.path(), position, offset, error))
 }
 
-/// The keys of a batch and their offsets.
+/// Returns the key and offset of each record in `batch` that has a key.
 fn keys(batch: &[u8]) -> Result<Vec<(Bytes, Offset)>, String> {
     let batch = Bytes::copy_from_slice(batch);
     let mut keys = Vec::new();

@@ -1,40 +1,44 @@
-//! A log's settings, in Kafka's words. The node makes them from topic and broker configuration.
+//! The settings of a log, named after Kafka's. The node derives them from the topic and broker configuration.
 
-/// What a log needs to know of its topic's configuration.
+/// The topic and broker settings that a partition's log needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// `segment.bytes`: a segment rolls before it grows beyond this.
+    /// `segment.bytes`: a segment rolls before it exceeds this size.
     pub segment_bytes: u32,
-    /// `segment.ms`, less the jitter and at most `max.compaction.lag.ms` on a compacted topic.
+    /// `segment.ms` minus the jitter: the age at which a segment rolls. At most `max.compaction.lag.ms` for a
+    /// compacted topic.
     pub segment_ms: i64,
-    /// `index.interval.bytes`: how much lies between two index entries.
+    /// `index.interval.bytes`: the minimum number of log bytes between two index entries.
     pub index_interval_bytes: u32,
-    /// `segment.index.bytes`: a segment rolls when its index is full. Counted as Kafka's, 8 bytes an entry.
+    /// `segment.index.bytes`: a segment rolls when its index reaches this size, counted at 8 bytes per entry as
+    /// in Kafka.
     pub segment_index_bytes_max: u32,
-    /// `file.delete.delay.ms`: how long the files of a removed segment stay.
+    /// `file.delete.delay.ms`: the delay before the files of a removed segment are deleted.
     pub file_delete_delay_ms: i64,
-    /// Whether `cleanup.policy` has `delete`.
+    /// Whether `cleanup.policy` includes `delete`.
     pub is_delete_policy: bool,
-    /// Whether `cleanup.policy` has `compact`.
+    /// Whether `cleanup.policy` includes `compact`.
     pub is_compact_policy: bool,
-    /// `retention.ms`; `None` for ever.
+    /// `retention.ms`, or `None` for no time limit.
     pub retention_ms: Option<i64>,
-    /// `retention.bytes`; `None` without limit.
+    /// `retention.bytes`, or `None` for no size limit.
     pub retention_bytes: Option<u64>,
-    /// `min.cleanable.dirty.ratio`, in thousand millionths.
+    /// `min.cleanable.dirty.ratio`, multiplied by 1,000,000,000.
     pub dirty_billionths_min: u32,
     /// `min.compaction.lag.ms`.
     pub compaction_lag_ms_min: i64,
     /// `max.compaction.lag.ms`.
     pub compaction_lag_ms_max: i64,
-    /// `delete.retention.ms`: how long a tombstone stays behind the cleaner.
+    /// `delete.retention.ms`: how long a tombstone is retained after compaction first processes it.
     pub delete_retention_ms: i64,
-    /// `preallocate`: the most that is reserved ahead of a segment, which never is more than it holds; 0 for nothing.
+    /// `preallocate`: the maximum bytes preallocated after a segment's end. The amount never exceeds the
+    /// segment's current size. 0 disables the setting.
     pub preallocate_bytes: u32,
-    /// How much is reserved ahead in any case, and is not given back at a stop either: what the log can grow by on a disk
-    /// without room.
+    /// The bytes that are always preallocated after the log's end, even across a shutdown, so that the log can
+    /// grow on a full disk.
     pub spare_bytes: u32,
-    /// `highwater.log.step.bytes`: how much the broker's own work on the log reads or writes at a time.
+    /// `highwater.log.step.bytes`: the number of bytes that the broker's internal work on the log reads or
+    /// writes at a time.
     pub step_bytes: usize,
 }
 
@@ -63,22 +67,25 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// Smaller answers are cut anywhere: looking for a boundary costs more than it spares.
+    /// Returns the smallest fetch size limit for which a read is trimmed to a batch boundary. For smaller
+    /// limits, finding a boundary costs more than it saves.
     pub(super) const fn cut_bytes_min(&self) -> usize {
         self.step_bytes / 16
     }
 
-    /// Recovery gathers shorter batches into writes of this size.
+    /// Returns the size of the writes into which recovery combines small batches when it rewrites the unflushed
+    /// tail.
     pub(super) const fn renewal_bytes(&self) -> usize {
         self.step_bytes / 4
     }
 
-    /// The most offsets that a count takes at a time. That bounds the aborted transactions that it copies under a lock.
+    /// Returns the maximum number of offsets that one step of counting records covers. This limits the number
+    /// of aborted transactions that the step copies under a lock.
     pub(crate) const fn step_offsets(&self) -> i64 {
         (self.step_bytes / 32) as i64
     }
 
-    /// How many index entries a segment may have.
+    /// Returns the maximum number of index entries in a segment.
     pub(super) const fn index_entries_max(&self) -> usize {
         let entries = self.segment_index_bytes_max as usize / 8;
         if entries == 0 { 1 } else { entries }

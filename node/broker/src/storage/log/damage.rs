@@ -1,6 +1,6 @@
-//! What a log does about damage: it looks once more under its lock, and tells which offsets are lost.
+//! Handles suspected corruption in a log: rechecks it under the log's lock, and reports which offsets are lost.
 //!
-//! From then on its readers step over the damaged stretch, and what lies before and behind it can be read.
+//! Readers then skip the damaged range, and can still read the records before and after it.
 
 use super::Log;
 use super::error::{Corruption, LogError};
@@ -10,12 +10,12 @@ use super::trust::{Check, Hole};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use std::fmt;
 
-/// Records that are damaged, in one file of a log.
+/// A range of unreadable records in one segment file of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Where, and what is wrong there. Its offset is the first that is lost.
+    /// The location and cause of the damage. Its `offset` is the first lost offset.
     pub found: Corruption,
-    /// The offset of the next record that can be read.
+    /// The offset of the first readable record after the damage.
     pub next: Offset,
 }
 
@@ -32,8 +32,9 @@ impl fmt::Display for Damage {
 }
 
 impl Log {
-    /// Looks again at what seemed to be damaged, now that nobody writes: `None` if it reads well, or if it is no part of
-    /// the log any more. What is damaged indeed is left out by those who read from now on.
+    /// Rechecks suspected corruption while no write can be in progress. If the damage is confirmed, returns the
+    /// lost range, which readers skip from now on. Returns `None` if the data is valid or no longer part of the
+    /// log.
     pub fn examine(&mut self, suspect: &Corruption) -> Option<Damage> {
         let segment = self.segments.iter().find(|segment| segment.file.path() == suspect.path)?;
         let found = segment.check_again(suspect.position)?;
@@ -44,13 +45,14 @@ impl Log {
 }
 
 impl Segment {
-    /// Checks the batches around a position, whatever is known of them.
+    /// Verifies the batches around `position`, even if they were verified before. Returns the corruption that
+    /// it finds, if any.
     fn check_again(&self, position: u64) -> Option<Corruption> {
         if position >= self.size {
             return None;
         }
         let spans = self.index.saved_spans();
-        // Which offsets are lost is told by the batches before.
+        // Without a saved index, only the preceding batches show which offsets are lost.
         let from = if spans.is_some() { position } else { 0 };
         let check = Check {
             wanted: from..position + 1,
@@ -65,20 +67,21 @@ impl Segment {
         }
     }
 
-    /// How far the damage reaches, and the offset of the next good batch.
+    /// Returns the byte range that the damage covers, and the offset of the next valid batch.
     fn hole_at(&self, found: &Corruption) -> (Hole, Offset) {
         let from = found.position;
         let is_there = |len: u64| len > from;
         if !self.file.handle().and_then(|file| file.len()).is_ok_and(is_there) {
             return (Hole { from, to: self.size }, self.end);
         }
-        // The index knows the next boundary for certain; perhaps there is a good batch before it.
+        // The next index entry is certainly a batch boundary, but a valid batch may start earlier.
         let (to, next) = match self.index.entry_behind(from) {
             Some(entry) => (u64::from(entry.position), entry.base_offset),
             None => (self.size, self.end),
         };
         if self.is_whole_batch(from, to) {
-            // It may be in the wrong place, or one behind it: the index tells it of all batches up to there together.
+            // The batch is intact, so it or a later batch is misplaced. The index checksum covers the span only
+            // as a unit.
             return (Hole { from, to }, next);
         }
         match self.next_batch(found, to) {
@@ -94,7 +97,7 @@ impl Segment {
         batches.is_ok_and(|mut batches| matches!(batches.next(), Ok(Checked::Batch(..))))
     }
 
-    /// The next good batch before `until`.
+    /// Searches for the first valid batch after the corruption and before the file position `until`.
     fn next_batch(&self, found: &Corruption, until: u64) -> Option<Located> {
         let epoch = LeaderEpoch(i32::MIN);
         continuation(&self.file, found.position + 1, until, found.offset, epoch).ok()?

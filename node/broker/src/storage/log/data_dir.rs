@@ -1,4 +1,5 @@
-//! The directory that holds all of a node's logs: its lock, whose it is, and its log directories.
+//! The data directory, which contains all of a node's logs: its lock, its owner (node and cluster), and its
+//! partition directories.
 
 use super::checkpoint::{LastRun, RecoveryPoints};
 use super::error::LogError;
@@ -24,77 +25,77 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The version of the directory's layout that this build writes and reads.
+/// The version of the data directory layout that this build reads and writes.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 
-/// The lock against a second process.
+/// The name of the lock file that keeps a second process out of the data directory.
 pub(super) const LOCK_FILE: &str = ".lock";
 
-/// What a node expects of its data directory.
+/// The settings with which a node opens or creates its data directory.
 #[derive(Clone, Debug)]
 pub struct DataDirConfig {
-    /// Where it is. Made if it is missing.
+    /// The path of the data directory, which is created if it is missing.
     pub path: PathBuf,
-    /// The node's id, which an existing directory must have.
+    /// The node's id. An existing directory must have the same id.
     pub node_id: BrokerId,
-    /// The cluster's id, if it is known, which an existing directory must have; a new one gets it.
+    /// The configured cluster id, if any. An existing directory must match it, and a new directory adopts it.
     pub cluster_id: Option<String>,
-    /// The cluster that a new directory founds if none is known; `None` if it is to join one, whose id it then
-    /// learns ([`DataDir::join_cluster`]).
+    /// The cluster id for a new directory if `cluster_id` is `None`. `None` if the node joins an existing
+    /// cluster and learns the id later ([`DataDir::join_cluster`]).
     pub cluster_id_if_new: Option<String>,
-    /// The id of its own that a new directory gets (KIP-853).
+    /// The directory id that is assigned to a new data directory (KIP-853).
     pub directory_id_if_new: DirectoryId,
-    /// The controllers with which a new directory begins, as an operator writes them; empty if it joins a cluster
-    /// without knowing any. `None` if its node votes alone.
+    /// The initial controllers to store in a new directory, in the syntax of `--initial-controllers`. Empty if
+    /// the node joins a cluster without knowing any. `None` if the node is the only voter.
     pub initial_controllers_if_new: Option<String>,
-    /// Below so many available bytes [`DataDir::is_low`] warns.
+    /// The number of available bytes below which [`DataDir::is_low_on_space`] returns `true`.
     pub available_bytes_min: u64,
-    /// What is reserved for the time when the disk is full.
+    /// The disk space to reserve for use when the disk is full.
     pub spare_bytes: SpareBytes,
 }
 
-/// Why a data directory cannot be used.
+/// An error that prevents the use of a data directory.
 #[derive(Debug)]
 pub enum DataDirError {
-    /// It cannot be read or written.
+    /// An I/O operation in the data directory failed.
     Io {
-        /// What was tried.
+        /// The operation that failed, such as "read".
         what: &'static str,
-        /// On what.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// What the disk said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another process has it.
+    /// Another process holds the data directory's lock.
     InUse(PathBuf),
-    /// A newer version made it.
+    /// The directory's format is newer than this version of Highwater supports.
     FormatTooNew {
-        /// The directory.
+        /// The path of the data directory.
         path: PathBuf,
-        /// Its version.
+        /// The format version stored in the directory.
         found: String,
     },
-    /// It is somebody's already, and is to be made anew.
+    /// The directory cannot be formatted, because it is already formatted.
     Formatted(PathBuf),
-    /// Something else made it.
+    /// The directory is not a Highwater data directory.
     Foreign {
-        /// The directory.
+        /// The path of the directory.
         path: PathBuf,
-        /// How that shows.
+        /// The reason why the directory is not recognized.
         cause: String,
     },
-    /// It belongs to another node or cluster.
+    /// The data directory belongs to another node or cluster.
     WrongOwner {
-        /// The directory.
+        /// The path of the data directory.
         path: PathBuf,
-        /// What differs.
+        /// The kind of id that differs: "node" or "cluster".
         what: &'static str,
-        /// What it says.
+        /// The id stored in the directory.
         found: String,
-        /// What the configuration says.
+        /// The id that the node expected.
         wanted: String,
     },
-    /// Its recovery points can be neither read nor rebuilt.
+    /// The directory's recovery points cannot be read, rebuilt or written.
     Corrupt(LogError),
 }
 
@@ -130,17 +131,17 @@ pub(super) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error
     move |source| DataDirError::Io { what, path, source }
 }
 
-/// A log directory that was found.
+/// A partition directory that [`DataDir::logs`] found in the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundLog {
-    /// The topic's name at the time the directory was made.
+    /// The topic's name at the time when the partition directory was created.
     pub topic: String,
     pub partition: PartitionIndex,
-    /// The topic's id; `None` if `partition.metadata` is missing or damaged.
+    /// The topic's id, or `None` if `partition.metadata` is missing or damaged.
     pub topic_id: Option<TopicId>,
 }
 
-/// An open data directory. The lock lasts as long as this value.
+/// An open data directory. The directory stays locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
     context: LogContext,
@@ -148,25 +149,25 @@ pub struct DataDir {
     path: PathBuf,
     node_id: BrokerId,
     directory_id: DirectoryId,
-    /// None until the cluster that it joins is known.
+    /// The id of the directory's cluster. `None` until a joining node has learned it.
     cluster_id: RwLock<Option<String>>,
     initial_controllers: Option<String>,
     available_bytes_min: u64,
     metadata_spare_bytes: u32,
     points: Arc<RecoveryPoints>,
     last_run: LastRun,
-    /// The logs that are to be removed and that nobody has taken over yet.
+    /// The deleted logs whose files still exist, and that [`DataDir::take_deleted`] has not returned yet.
     deleted: Mutex<Vec<DeletedLog>>,
-    /// The directories of the logs that the process before had deleted and not removed yet.
+    /// The directories of the logs that the previous process deleted but whose files it did not remove.
     deleted_before: SortedSet<PathBuf>,
-    /// The logs that this process has written and then [abandoned](DataDir::abandon_log).
+    /// The logs that this process wrote to and then [abandoned](DataDir::abandon_log) after a failure.
     abandoned: Mutex<SortedSet<TopicPartition>>,
     _lock: Box<dyn DirLock>,
 }
 
 #[cfg(test)]
 impl DataDir {
-    /// The directory of a node that is alone, on the real disk.
+    /// Opens the data directory of a single-node cluster at `path` on the real disk, for tests.
     pub(crate) fn of_a_test(path: &Path) -> Self {
         let context = LogContext::new(Arc::new(crate::storage::disk::RealDisk), 8);
         let config = DataDirConfig {
@@ -179,12 +180,12 @@ impl DataDir {
             available_bytes_min: 0,
             spare_bytes: Default::default(),
         };
-        Self::open(context, &config).expect("a directory of our own")
+        Self::open(context, &config).expect("the test directory opens")
     }
 }
 
 impl DataDir {
-    /// Opens or makes the directory. From here on until [`DataDir::close`] it counts as not closed in order.
+    /// Opens or creates the data directory. It is marked as not cleanly shut down until [`DataDir::close`].
     pub fn open(context: LogContext, config: &DataDirConfig) -> Result<Self, DataDirError> {
         let path = config.path.clone();
         create_dirs(&*context.disk, &path)?;
@@ -201,8 +202,8 @@ impl DataDir {
             None => owner::format(&context.disk, config)?,
         };
         if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
-            // Who made the directory may have been killed before its name was durable. Best effort: the parent may
-            // belong to somebody else.
+            // The process that created the directory may have been killed before the name was durable. This is
+            // best effort, because another user may own the parent.
             let _ = disk.sync_dir(parent).now();
         }
         if !disk.syncs_dirs(&path).map_err(io_error("sync", &path))? {
@@ -246,28 +247,30 @@ impl DataDir {
         })
     }
 
-    /// Where it is.
+    /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The cluster it belongs to; `None` if that is not known yet.
+    /// Returns the id of the directory's cluster, or `None` if it is not known yet.
     pub fn cluster_id(&self) -> Option<String> {
         self.cluster_id.read().clone()
     }
 
-    /// The directory's own id, drawn when it was made.
+    /// Returns the directory id, which was generated randomly when the directory was created.
     pub const fn directory_id(&self) -> DirectoryId {
         self.directory_id
     }
 
-    /// The controllers with which it began; empty if it joins a cluster and knew none. `None` if its node votes alone,
-    /// as in every directory of the releases before clusters.
+    /// Returns the initial controllers stored when the directory was created. The text is empty if the node
+    /// joined a cluster without knowing any. `None` if the node started as the only voter, as in every
+    /// directory from the single-node releases.
     pub fn initial_controllers(&self) -> Option<&str> {
         self.initial_controllers.as_deref()
     }
 
-    /// Makes a directory for a node that is to be started later; one that is somebody's already is left as it is.
+    /// Formats a data directory for a node that starts later. If the directory is already formatted, fails with
+    /// [`DataDirError::Formatted`] and leaves it unchanged.
     pub fn format(context: LogContext, config: &DataDirConfig) -> Result<Self, DataDirError> {
         match read_owner(&*context.disk, &config.path)? {
             Some(_) => Err(DataDirError::Formatted(config.path.clone())),
@@ -282,8 +285,8 @@ impl DataDir {
         }
     }
 
-    /// Takes the id of the cluster that a directory without one has joined. Durable when it returns; a directory of
-    /// a cluster keeps to it.
+    /// Durably stores the id of the cluster that this node has joined. Fails if the directory already belongs
+    /// to a different cluster.
     pub fn join_cluster(&self, cluster_id: &str) -> Result<(), DataDirError> {
         let mut known = self.cluster_id.write();
         match known.as_deref() {
@@ -309,12 +312,12 @@ impl DataDir {
         Ok(())
     }
 
-    /// How the process before ended.
+    /// Returns how the previous process on this directory ended.
     pub const fn last_run(&self) -> &LastRun {
         &self.last_run
     }
 
-    /// What the logs share.
+    /// Returns the resources that all logs in this directory share.
     pub const fn context(&self) -> &LogContext {
         &self.context
     }
@@ -323,33 +326,34 @@ impl DataDir {
         &*self.context.disk
     }
 
-    /// What [`DataDir::take_deleted`] takes.
+    /// Locks the list of deleted logs that [`DataDir::take_deleted`] has not returned yet.
     pub(super) fn newly_deleted(&self) -> MutexGuard<'_, Vec<DeletedLog>> {
         self.deleted.lock()
     }
 
-    /// The recovery points; the shell writes them every minute or so, after retention, and before it answers
-    /// DeleteRecords.
+    /// Returns the recovery points. The shell writes them about once a minute, after retention, and before it
+    /// responds to DeleteRecords.
     pub const fn recovery_points(&self) -> &Arc<RecoveryPoints> {
         &self.points
     }
 
-    /// The room that is kept for the time when the disk is full.
+    /// Returns the spare space that is reserved for use when the disk is full.
     pub const fn spare_room(&self) -> &Arc<SpareRoom> {
         &self.room
     }
 
-    /// How full the file system is.
+    /// Returns the size and the free space of the directory's file system.
     pub fn space(&self) -> io::Result<Space> {
         self.context.disk.space(&self.path)
     }
 
-    /// Whether less is available than the low-water mark asks for.
+    /// Returns whether the available disk space is below the configured minimum.
     pub fn is_low(&self) -> io::Result<bool> {
         Ok(self.space()?.available < self.available_bytes_min)
     }
 
-    /// The log directories, by name. Other names are left alone.
+    /// Lists the partition directories, sorted by name. Ignores entries whose names are not
+    /// `<topic>-<partition>`.
     pub fn logs(&self) -> Result<Vec<FoundLog>, LogError> {
         let entries = self.context.disk.list(&self.path).map_err(LogError::io("list", &self.path))?;
         let dirs = entries.iter().filter(|e| e.kind == EntryKind::Dir);
@@ -363,8 +367,8 @@ impl DataDir {
         Ok(found.collect())
     }
 
-    /// Opens a partition's log, or makes it if there is none (and never was one with flushed records: that would
-    /// be corruption).
+    /// Opens and recovers a partition's log, or creates it if it does not exist. A missing log that once had
+    /// flushed records is reported as corruption.
     pub fn open_log(
         &self,
         topic: &str,
@@ -375,8 +379,8 @@ impl DataDir {
         self.open_log_as(topic, tp, config, now, false)
     }
 
-    /// As [`DataDir::open_log`], for a log that did not open because it is corrupt, and of which there is no other copy: the
-    /// report tells which offsets are lost.
+    /// Like [`DataDir::open_log`], but skips damaged ranges, and lists the lost offsets in the report. Used for
+    /// a corrupt log of which no other copy exists.
     pub(crate) fn open_damaged_log(
         &self,
         topic: &str,
@@ -387,14 +391,15 @@ impl DataDir {
         self.open_log_as(topic, tp, config, now, true)
     }
 
-    /// Takes a log that has failed out of service. Its files stay, and are opened next as after the death of a process:
-    /// the batch that was being written may be torn.
+    /// Takes a failed log out of service without deleting its files. The next open recovers the log as after a
+    /// process crash, because the last batch may be torn.
     pub(crate) fn abandon_log(&self, log: &mut Log) {
         log.retire("the log is opened again");
         self.abandoned.lock().insert(log.topic_partition());
     }
 
-    /// How the writer before has left a log.
+    /// Returns how the previous writer of a log ended. A log that this process abandoned is treated as after a
+    /// process crash.
     fn last_run_of(&self, tp: TopicPartition) -> LastRun {
         let mut last_run = self.last_run.clone();
         if self.abandoned.lock().contains(&tp) {
@@ -413,7 +418,7 @@ impl DataDir {
         keeps_damaged: bool,
     ) -> Result<(Log, RecoveryReport), LogError> {
         if topic == METADATA_TOPIC {
-            // On a full disk nothing can be deleted before this log says so.
+            // On a full disk, nothing can be deleted until the metadata log has recorded the deletion.
             config.spare_bytes = self.metadata_spare_bytes;
         }
         let dir = self.path.join(dir_name(topic, tp.partition));
@@ -432,8 +437,9 @@ impl DataDir {
         Opening { context, dir, tp, config, points, last_run, is_new, keeps_damaged, now }.open()
     }
 
-    /// A process may die after it has deleted a log and before it has written the recovery points. If the replica comes back, the
-    /// old point would make its new, empty log look corrupt.
+    /// Removes the recovery point of a log that the previous process deleted but crashed before it wrote the
+    /// recovery points. Otherwise, if the replica is assigned here again, the stale point would make its new,
+    /// empty log look corrupt.
     fn forget_deleted_before(&self, tp: TopicPartition) -> Result<(), LogError> {
         if self.points.point(tp).is_some()
             && self.deleted_before.contains(&self.path.join(identity::deleted_dir_name(tp)))
@@ -444,8 +450,9 @@ impl DataDir {
         Ok(())
     }
 
-    /// Checks that the directory is this topic's, not that of another of its name. An unreadable identity beside
-    /// records is corruption; without records it is what a crash right after the creation leaves.
+    /// Checks that `partition.metadata` in `dir` contains this topic's id, not that of another topic of the
+    /// same name. An unreadable file is corruption if the log has flushed records. Otherwise the directory is
+    /// new or was left by a crash, and the file is written.
     fn check_identity(&self, dir: &Path, tp: TopicPartition) -> Result<(), LogError> {
         let disk = self.disk();
         let path = dir.join(METADATA_FILE);
@@ -475,8 +482,9 @@ impl DataDir {
         Err(LogError::Corrupt(super::Corruption { path, position: 0, offset, cause }))
     }
 
-    /// An identity that was never flushed may read well and yet not be on the device after a failed sync; as with the
-    /// batches themselves (ST-01), it is written once more. In place: the bytes do not change, whatever a crash does.
+    /// Rewrites a `partition.metadata` file that was never flushed. After a failed sync, the file may be
+    /// readable but not on the device, just like batches (ST-01). The same bytes are written in place, so a
+    /// crash cannot change them.
     fn renew_identity(&self, path: &Path, tp: TopicPartition, text: &[u8]) -> Result<(), LogError> {
         let is_durable = self.points.point(tp).is_some_and(|point| point.flushed > Offset::ZERO);
         if is_durable || self.last_run.was_clean {
@@ -486,28 +494,29 @@ impl DataDir {
         file.write_now(0, text).map_err(LogError::io("write", path))
     }
 
-    /// The end of an orderly shutdown, after [`Log::close`] of every log: the next start trusts the directory.
-    /// Not to be called if a log is poisoned, failed to open or failed to close.
+    /// Completes a clean shutdown, so that the next start trusts the directory. Call this after [`Log::close`]
+    /// on every log, and never if a log is poisoned, failed to open or failed to close.
     pub fn close(self) -> Result<(), LogError> {
         self.mark_clean()
     }
 
-    /// As [`DataDir::close`], for a directory whose lock others still hold on to.
+    /// Like [`DataDir::close`], but does not release the lock, for a directory that is still shared.
     pub fn mark_clean(&self) -> Result<(), LogError> {
-        // Not with what follows: a crash could keep that, and lose the name of a log.
+        // Sync the names first. Otherwise a crash could preserve the clean marker but lose a log's directory.
         self.sync_names()?;
         self.points.write_clean()
     }
 
-    /// Makes the names of all logs durable.
+    /// Syncs the data directory, which makes the names of all partition directories durable.
     pub(crate) fn sync_names(&self) -> Result<(), LogError> {
         self.disk().sync_dir(&self.path).now().map_err(LogError::io("sync", &self.path))
     }
 }
 
-/// Files without an identity may be those of a deleted topic of this name, whose directory a power cut gave its old
-/// name back. They were never flushed as this topic's, so nothing that must stay goes with them. They are gone for
-/// good before an identity says whose directory it is (ST-07, PR-15).
+/// Deletes the files in a partition directory that has no valid `partition.metadata`. They may belong to a
+/// deleted topic of the same name, whose directory rename was undone by a power loss. They were never flushed
+/// for this topic, so no durable data is lost. The deletion is synced before a new `partition.metadata` assigns
+/// the directory to this topic (ST-07, PR-15).
 fn remove_unnamed(disk: &dyn Disk, dir: &Path, entries: &[DirEntry]) -> Result<(), LogError> {
     let unnamed = entries.iter().filter(|e| e.kind == EntryKind::File && e.name != METADATA_FILE);
     let unnamed: Vec<_> = unnamed.filter(|_| planted!(UnnamedRecordsRemoved, false, true)).collect();
@@ -526,7 +535,7 @@ fn remove_unnamed(disk: &dyn Disk, dir: &Path, entries: &[DirEntry]) -> Result<(
     disk.sync_dir(dir).now().map_err(LogError::io("sync", dir))
 }
 
-/// Makes a directory and those above it.
+/// Creates a directory and any missing parent directories.
 fn create_dirs(disk: &dyn Disk, path: &Path) -> Result<(), DataDirError> {
     match disk.create_dir(path) {
         Ok(()) => Ok(()),

@@ -1,4 +1,4 @@
-//! What can go wrong with a log, and what the operator reads then.
+//! The errors of log operations, and the messages that operators see for them.
 
 use crate::storage::disk::is_full;
 use highwater_core::ids::{LeaderEpoch, Offset};
@@ -6,74 +6,77 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why a log refused or failed an operation.
+/// The reason why a log operation failed or was rejected.
 #[derive(Debug)]
 pub enum LogError {
-    /// The disk failed. After a failed write or sync the log is poisoned.
+    /// A disk operation failed. A failed write or sync poisons the log.
     Io {
-        /// What was tried.
+        /// The operation that failed, such as "sync".
         what: &'static str,
-        /// On which file or directory.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// What the disk said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// An earlier write or sync failed, so that nobody knows what the file holds (ST-01, ST-05).
+    /// The log rejects writes because an earlier write or sync failed, which leaves the file's content unknown
+    /// (ST-01, ST-05).
     Poisoned {
-        /// The earlier failure.
+        /// The message of the earlier failure.
         cause: String,
     },
-    /// A batch that does not continue the log.
+    /// A batch was rejected because its offset or leader epoch does not continue the log.
     OutOfOrder {
         /// The batch's base offset.
         base_offset: Offset,
         /// The batch's leader epoch.
         epoch: LeaderEpoch,
-        /// The log's end.
+        /// The log end offset.
         end: Offset,
-        /// The log's last epoch.
+        /// The leader epoch of the log's last batch.
         epoch_last: LeaderEpoch,
     },
-    /// An offset outside the log.
+    /// The requested offset is outside the log.
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
-        /// The log start.
+        /// The log start offset.
         start: Offset,
-        /// The log end.
+        /// The log end offset.
         end: Offset,
     },
-    /// Bytes that must be there are not, or are not what was written (ST-06). Nothing was cut.
+    /// Data that must exist is missing, or differs from what was written (ST-06). The log was not truncated.
     Corrupt(Corruption),
 }
 
-/// Where a log contradicts itself.
+/// The location and cause of corruption in a log's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Corruption {
-    /// The file.
+    /// The path of the corrupt file.
     pub path: PathBuf,
-    /// The position of the first bad batch in it.
+    /// The byte position of the first invalid batch in the file.
     pub position: u64,
-    /// The offset that was expected there.
+    /// The offset that was expected at `position`, or -1 for a file that contains no batches.
     pub offset: Offset,
-    /// What is wrong.
+    /// A description of the corruption.
     pub cause: String,
 }
 
 impl LogError {
-    /// Wraps the disk's answer.
+    /// Returns a function that wraps an I/O error with the failed operation and its path, for use with
+    /// `map_err`.
     pub(super) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io { what, path, source }
     }
 
-    /// What lies at a place of a file is not what was written there.
+    /// Creates the error for data at `position` in a file that differs from what was written.
     pub(super) fn corrupt(path: &Path, position: u64, offset: Offset, cause: String) -> Self {
         Self::Corrupt(Corruption { path: path.to_owned(), position, offset, cause })
     }
 
-    /// A read has failed. If the device has lost what was there that is as bad as other bytes in its place; if it is only
-    /// this process that lacks something, such as descriptors, the log is as good as before.
+    /// Classifies a failed read. If the device has lost the data, returns [`LogError::Corrupt`]. If only this
+    /// process lacks a resource such as file descriptors, the log is unharmed and the result is
+    /// [`LogError::Io`].
     pub(super) fn unreadable(path: &Path, position: u64, offset: Offset, error: io::Error) -> Self {
         if is_loss(&error) {
             return Self::corrupt(path, position, offset, format!("it cannot be read: {error}"));
@@ -81,19 +84,19 @@ impl LogError {
         Self::io("read", path)(error)
     }
 
-    /// Whether the cause is a full disk or quota.
+    /// Returns whether the cause is a full disk or an exceeded disk quota.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_full(source))
     }
 }
 
-/// Whether an error of a read says that the file, or a part of it, is lost.
+/// Returns whether a read error means that the file, or part of it, is lost.
 pub(super) fn is_loss(error: &io::Error) -> bool {
     let is_short = matches!(
         error.kind(),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound
     );
-    // Linux: a failed read, a medium that lost a sector, a failed protection check, a damaged file system.
+    // On Linux, these mean: a failed read, a lost sector, a failed protection check, and a damaged file system.
     let is_of_device =
         matches!(error.raw_os_error(), Some(libc::EIO | libc::ENODATA | libc::EILSEQ | libc::EBADMSG));
     is_short || is_of_device || is_damaged_file_system(error)

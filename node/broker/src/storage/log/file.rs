@@ -1,8 +1,9 @@
-//! Segment files whose descriptors come and go: 10,000 partitions live within a few thousand open files.
+//! Segment files that are opened on demand, so that 10,000 partitions need only a few thousand file
+//! descriptors.
 //!
-//! A [`SegmentFile`] is a path that opens itself when it is used. All of a node's share one [`OpenFiles`], which
-//! closes the files that were not used lately when there are more than its limit. Whoever reads holds an
-//! `Arc<dyn DiskFile>` meanwhile, so that closing never pulls a descriptor away under a reader.
+//! A [`SegmentFile`] is a path that is opened when it is used. All segment files of a node share one
+//! [`OpenFiles`] pool, which closes files that were not used recently when it exceeds its limit. A reader holds
+//! an `Arc<dyn DiskFile>` during the read, so the pool never closes a descriptor that is in use.
 
 use super::error::{LogError, is_loss};
 use super::trust::Trust;
@@ -15,36 +16,38 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-/// The bound on open segment files of one node.
+/// The pool that limits the number of open segment files on a node.
 #[derive(Debug)]
 pub struct OpenFiles {
     open_max: usize,
-    /// Open files in the order opened, for the second-chance sweep. Entries of closed files are dropped lazily.
+    /// The open files in the order of opening, for second-chance eviction. Entries of dropped files are removed
+    /// lazily.
     open: Mutex<VecDeque<Weak<SegmentFile>>>,
 }
 
 impl OpenFiles {
-    /// A pool that keeps at most about `open_max` files open.
+    /// Creates a pool that keeps at most about `open_max` files open.
     pub fn new(open_max: usize) -> Arc<Self> {
         assert!(open_max > 0, "no file could ever be open");
         Arc::new(Self { open_max, open: Mutex::default() })
     }
 
-    /// How many files the pool counts as open.
+    /// Returns the number of files that the pool counts as open.
     pub fn len(&self) -> usize {
         self.open.lock().len()
     }
 
-    /// Whether no file is open.
+    /// Returns whether the pool counts no file as open.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Counts a file that has just been opened, and closes one that was not used since the sweep last saw it.
+    /// Adds a newly opened file to the pool. If the pool is over its limit, closes files that were not used
+    /// since the last eviction scan.
     fn admit(&self, file: Weak<SegmentFile>) {
         let mut open = self.open.lock();
         open.push_back(file);
-        // Each file has at most one second chance a sweep, so the loop ends.
+        // Each file gets at most one second chance per scan, so the loop terminates.
         let mut chances = open.len();
         while open.len() > self.open_max && chances > 0 {
             chances -= 1;
@@ -54,7 +57,7 @@ impl OpenFiles {
                 open.push_back(oldest);
                 continue;
             }
-            // A file in use by its own thread right now is not worth waiting for, and waiting could deadlock.
+            // Skip a file that another thread has locked. Waiting for it is not worthwhile, and could deadlock.
             match file.state.try_lock() {
                 Some(mut state) if !state.is_pinned => state.handle = None,
                 _ => open.push_back(oldest),
@@ -63,24 +66,27 @@ impl OpenFiles {
     }
 }
 
+/// The mutable state of a [`SegmentFile`]: its current path, and its handle while it is open.
 #[derive(Debug)]
 struct State {
     path: PathBuf,
     handle: Option<Arc<dyn DiskFile>>,
-    /// The path no longer leads to this file, so the handle must not go before the last reader.
+    /// Whether the pool must not close the handle, because the path no longer refers to this file and readers
+    /// could not reopen it.
     is_pinned: bool,
 }
 
-/// Where the bytes of a segment are.
+/// The kind of storage that holds a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Location {
-    /// In a data directory: the kernel may have them in memory, and can send them by itself.
+    /// The file is in a data directory. The kernel may have it in the page cache, and can send it with
+    /// `sendfile`.
     Local,
-    /// In a store that is only read, and only into a buffer.
+    /// The file is in a read-only store outside the data directory, and can only be read into a buffer.
     Elsewhere,
 }
 
-/// A file of a log, opened when used.
+/// A file of a log that is opened on demand, and that the [`OpenFiles`] pool may close between uses.
 #[derive(Debug)]
 pub struct SegmentFile {
     disk: Arc<dyn Disk>,
@@ -90,23 +96,24 @@ pub struct SegmentFile {
     used: AtomicBool,
     removed: AtomicBool,
     cuts: AtomicU64,
-    /// What is to be checked of its batches, and what is damaged.
+    /// Tracks which batches in the file still need verification, and which ranges are damaged.
     trust: Trust,
     this: Weak<SegmentFile>,
 }
 
 impl SegmentFile {
-    /// A file that exists at `path`. Nothing is opened yet.
+    /// Creates a handle for the existing local file at `path`, without opening it.
     pub fn existing(disk: Arc<dyn Disk>, pool: Arc<OpenFiles>, path: PathBuf) -> Arc<Self> {
         Self::with_handle(disk, pool, path, Location::Local, None)
     }
 
-    /// A finished segment that lies at `path` in another store than a data directory. Nothing is opened yet.
+    /// Creates a handle for a sealed segment at `path` in a read-only store outside the data directory, without
+    /// opening it.
     pub fn elsewhere(store: Arc<dyn Disk>, pool: Arc<OpenFiles>, path: PathBuf) -> Arc<Self> {
         Self::with_handle(store, pool, path, Location::Elsewhere, None)
     }
 
-    /// Creates a file at `path`, empty.
+    /// Creates an empty file at `path`, and truncates any existing file.
     pub fn create(disk: Arc<dyn Disk>, pool: Arc<OpenFiles>, path: PathBuf) -> io::Result<Arc<Self>> {
         let handle = disk.open(&path, OpenMode::CreateEmpty)?;
         let file = Self::with_handle(disk, pool, path, Location::Local, Some(handle));
@@ -134,7 +141,7 @@ impl SegmentFile {
         })
     }
 
-    /// The open file; opens it if need be.
+    /// Returns the open file, and opens it first if needed.
     pub fn handle(&self) -> io::Result<Arc<dyn DiskFile>> {
         self.used.store(true, Ordering::Relaxed);
         let opened = {
@@ -154,33 +161,34 @@ impl SegmentFile {
         Ok(opened)
     }
 
-    /// What this process knows of its bytes.
+    /// Returns this process's record of the file's unverified and damaged ranges.
     pub(super) const fn trust(&self) -> &Trust {
         &self.trust
     }
 
-    /// Where the file is.
+    /// Returns the file's current path.
     pub fn path(&self) -> PathBuf {
         self.state.lock().path.clone()
     }
 
-    /// Whether a descriptor is held now.
+    /// Returns whether the file currently has an open descriptor.
     pub fn is_open(&self) -> bool {
         self.state.lock().handle.is_some()
     }
 
-    /// Follows a rename that has been made.
+    /// Updates the stored path after the caller has renamed the file.
     pub(super) fn moved_to(&self, path: &Path) {
         self.state.lock().path = path.to_owned();
     }
 
-    /// Its log is about to remove it: whoever comes later must not take it for lost.
+    /// Records that the log is about to delete this file, so that a later failure to open it is not mistaken
+    /// for data loss.
     pub(super) fn remove_begins(&self) {
         self.removed.store(true, Ordering::Release);
     }
 
-    /// The open file, if its bytes are to be made durable. One that its log has removed meanwhile, or is about to, and
-    /// that nobody holds open needs no sync: nothing of it is to outlive a crash.
+    /// Returns the open file for a sync. Returns `None` if the log has deleted the file, or is about to, and it
+    /// can no longer be opened: its data need not survive a crash.
     pub(super) fn to_sync(&self) -> io::Result<Option<Arc<dyn DiskFile>>> {
         match self.handle() {
             Err(_) if self.removed.load(Ordering::Acquire) => Ok(None),
@@ -188,7 +196,8 @@ impl SegmentFile {
         }
     }
 
-    /// Opens the file for good, before its path is removed or given to another: readers that hold this file go on.
+    /// Opens the file and keeps the pool from closing it. Call this before the path is deleted or reused, so
+    /// that current readers can continue.
     pub(super) fn pin(&self) -> io::Result<()> {
         let handle = self.handle()?;
         let mut state = self.state.lock();
@@ -197,12 +206,13 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Its log is about to cut it: other batches may come to lie where regions of it were planned.
+    /// Records that the log is about to truncate this file. This invalidates existing read plans, because other
+    /// batches may be written to their regions.
     pub(super) fn cut_begins(&self) {
         self.cuts.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// How often it was cut.
+    /// Returns the number of times that the file has been truncated.
     pub(crate) fn cuts(&self) -> u64 {
         self.cuts.load(Ordering::SeqCst)
     }
@@ -213,39 +223,43 @@ impl SegmentFile {
     }
 }
 
-/// A range of a segment file: bytes that a response carries without anybody having read them yet.
+/// A byte range of a segment file, which a response can carry without reading it into memory first.
 #[derive(Clone, Debug)]
 pub struct FileRegion {
-    /// The file; holding it keeps its bytes readable for the time of `file.delete.delay.ms` at least.
+    /// The segment file. While this reference is held, the bytes stay readable for at least
+    /// `file.delete.delay.ms`.
     pub file: Arc<SegmentFile>,
-    /// The first byte.
+    /// The position of the region's first byte in the file.
     pub from: u64,
-    /// How many bytes.
+    /// The length of the region in bytes.
     pub len: usize,
 }
 
 impl FileRegion {
-    /// Whether it lies in a data directory. One that lies [elsewhere](SegmentFile::elsewhere) is served through a buffer.
+    /// Returns whether the region's file is in a data directory. A [remote](SegmentFile::remote) file must be
+    /// served through a buffer.
     pub fn is_local(&self) -> bool {
         self.file.location == Location::Local
     }
 
-    /// Checks the batches of the region that this process has neither written nor checked. May take as long as a disk
-    /// takes.
+    /// Verifies the region's batches that this process has neither written nor verified before. May block on
+    /// disk I/O.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] if what lies there is not what was written.
+    /// [`LogError::Corrupt`] if the data differs from what was written.
     pub fn check(&self) -> Result<(), LogError> {
         self.file.check(&self.range())?;
         self.file.check_no_hole(&self.range())
     }
 
-    /// Whether [`FileRegion::check`] would have nothing to do.
+    /// Returns whether the region is already verified and undamaged, so that [`FileRegion::check`] needs no
+    /// I/O.
     pub(crate) fn is_checked(&self) -> bool {
         self.file.is_checked(&self.range()) && self.file.check_no_hole(&self.range()).is_ok()
     }
 
-    /// What was to be sent could not be read. If the device has lost it, whoever comes next checks it again, and finds out.
+    /// Reports that reading the region for a response failed. If the error indicates data loss, marks the
+    /// region as unverified, so that the next reader checks it and detects the damage.
     pub fn read_failed(&self, error: &io::Error) {
         if is_loss(error) {
             self.file.trust().doubt(self.range());
@@ -256,13 +270,14 @@ impl FileRegion {
         self.from..self.from + self.len as u64
     }
 
-    /// Reads the region into `buf`, which has its length.
+    /// Reads the region into `buf`, which must have the region's length.
     pub fn read_into(&self, buf: &mut [u8]) -> io::Result<()> {
         assert_eq!(buf.len(), self.len, "the buffer is made for the region");
         self.file.read_exact_at(buf, self.from)
     }
 
-    /// Reads the region into `buf` if all of it is in memory; `false` if the device would be needed.
+    /// Reads the region into `buf` if all of it is in the page cache. Returns `false` if the read would need
+    /// the device.
     pub fn read_cached_into(&self, buf: &mut [u8]) -> io::Result<bool> {
         assert_eq!(buf.len(), self.len, "the buffer is made for the region");
         if !self.is_local() {
@@ -272,7 +287,7 @@ impl FileRegion {
         let mut read = 0;
         while read < buf.len() {
             match handle.read_cached_at(&mut buf[read..], self.from + read as u64)? {
-                // Whether the file ends here is for whoever waits for the device to find out.
+                // This may be the end of the file. The caller's blocking read will find out.
                 None | Some(0) => return Ok(false),
                 Some(n) => read += n,
             }
@@ -280,7 +295,8 @@ impl FileRegion {
         Ok(true)
     }
 
-    /// Runs `send` with the file's descriptor, as `sendfile` wants it; `None` where there is no descriptor.
+    /// Calls `send` with the file's descriptor, for `sendfile`. Returns `None` if the file is remote or has no
+    /// descriptor.
     pub fn with_descriptor<T>(&self, send: impl FnOnce(BorrowedFd<'_>) -> T) -> io::Result<Option<T>> {
         if !self.is_local() {
             return Ok(None);
@@ -338,7 +354,7 @@ mod tests {
         assert_eq!(&bytes, b"kept");
     }
 
-    /// The scrubber, or another reader, may find damage between the plan of a read and its check.
+    /// The scrubber or another reader may find damage after a read is planned and before it is checked.
     #[test]
     fn a_region_with_damage_that_was_found_meanwhile_fails_its_check() {
         let dir = tempfile::tempdir().unwrap();

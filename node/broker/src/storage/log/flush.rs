@@ -1,9 +1,10 @@
-//! Group commit: what a flusher must sync for a log, noted under the lock, synced without it.
+//! The log's side of group commit: collects the required syncs under the cell's lock, so that the flusher can
+//! run them without the lock.
 //!
 //! ```text
-//! cell lock:   job = log.flush_job(All)        what is unsynced now, and the end it reaches to
-//! no lock:     job.run(disk)                   fdatasync of segments, fsync of directories
-//! cell lock:   log.flushed(&job.note, result)  moves the flushed end, or poisons the log
+//! cell lock:   job = log.flush_job(All)                 collects the unsynced files and the end offset
+//! no lock:     job.run(disk)                            fdatasync of segments, fsync of directories
+//! cell lock:   log.complete_flush(&job.ticket, result)  advances the flushed offset, or poisons the log
 //! ```
 
 use super::checkpoint::{RecoveryPlace, RecoveryPoint};
@@ -16,26 +17,26 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// How much to flush.
+/// The part of a log that a flush covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlushScope {
-    /// Everything appended.
+    /// All appended data, including the active segment.
     All,
-    /// Finished segments only, as Kafka does after a roll.
+    /// Only sealed segments, as Kafka flushes after a roll.
     Sealed,
 }
 
-/// Something to sync.
+/// A file or directory that a flush job must sync.
 #[derive(Clone, Debug)]
 pub enum SyncTarget {
-    /// A file's bytes.
+    /// A file whose content must be synced.
     File(Arc<SegmentFile>),
-    /// A directory's names.
+    /// A directory whose entries must be synced.
     Dir(PathBuf),
 }
 
 impl SyncTarget {
-    /// Syncs it, if it needs it.
+    /// Syncs the file or directory. Skips a file that its log has deleted.
     pub fn sync(&self, disk: &dyn Disk) -> Submitted<()> {
         match self {
             Self::File(file) => match file.to_sync() {
@@ -47,7 +48,7 @@ impl SyncTarget {
         }
     }
 
-    /// Syncs it, if it needs it, and waits.
+    /// Like [`SyncTarget::sync`], but blocks until the result is known.
     pub(crate) fn sync_now(&self, disk: &dyn Disk) -> io::Result<()> {
         match self {
             Self::File(file) => file.to_sync()?.map_or(Ok(()), |handle| handle.sync_now()),
@@ -56,53 +57,56 @@ impl SyncTarget {
     }
 }
 
-/// What a job will have made durable. Given back to [`Log::flushed`].
+/// Describes what a flush job makes durable. The caller passes it to [`Log::complete_flush`] with the job's
+/// result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlushNote {
-    /// The end that everything below will be durable.
+    /// The offset below which the log is durable once the job succeeds.
     pub through: Offset,
     place: RecoveryPlace,
     names_version: u64,
     cuts: u64,
 }
 
-/// A log start on its way into the recovery points.
+/// A log start offset that is being persisted in the recovery points, with the truncation count that shows
+/// whether it is still current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartNote {
     pub start: Offset,
     cuts: u64,
 }
 
-/// Syncs that make a log durable up to a noted end.
+/// The syncs that make a log durable up to the end offset that it had when the job was created.
 #[derive(Clone, Debug)]
 pub struct FlushJob {
-    /// What to give back.
+    /// The ticket to pass to [`Log::complete_flush`] after the syncs.
     pub note: FlushNote,
-    /// What to sync: files first, then directories.
+    /// The targets to sync, in order: files first, then directories.
     pub targets: Vec<SyncTarget>,
-    /// Whether finished segments are among them: then it is time to write the recovery points, or the next start
-    /// would read those segments again.
+    /// Whether the job includes sealed segments. If so, the recovery points should be written afterwards, or
+    /// the next start would scan those segments again.
     pub seals: bool,
 }
 
 impl FlushJob {
-    /// Syncs everything where the caller may wait. Stops at the first error.
+    /// Syncs all targets in order, blocking the caller. Stops at the first error.
     pub fn run(&self, disk: &dyn Disk) -> io::Result<()> {
         self.targets.iter().try_for_each(|target| target.sync_now(disk))
     }
 }
 
-/// What of a log is durable.
+/// Tracks how much of a log's data and directory is durable.
 #[derive(Debug)]
 pub(super) struct FlushState {
     through: Offset,
-    /// Where that is in the files.
+    /// The segment and byte position that correspond to the flushed offset `through`.
     place: RecoveryPlace,
     names_version: u64,
     names_synced: u64,
-    /// Counts truncations: a flush noted before one says nothing about what is appended after it.
+    /// The number of truncations. A flush job from before a truncation proves nothing about data appended after
+    /// it.
     cuts: u64,
-    /// Whether the directory itself and its identity file may be lost.
+    /// Whether the log's directory and its `partition.metadata` file may not be durable yet.
     is_new: bool,
 }
 
@@ -111,24 +115,25 @@ impl FlushState {
         Self { through, place, names_version: 1, names_synced: if is_new { 0 } else { 1 }, cuts: 0, is_new }
     }
 
-    /// Everything below is durable.
+    /// Returns the offset below which the log is durable.
     pub(super) const fn through(&self) -> Offset {
         self.through
     }
 
-    /// A name was made or removed in the directory.
+    /// Records that a file was created, renamed or deleted in the log's directory, so that the next flush syncs
+    /// the directory.
     pub(super) const fn names_changed(&mut self) {
         self.names_version += 1;
     }
 
-    /// The log was cut to `end`, which lies in the segment `base`.
+    /// Records that the log was truncated to `end`, which is in the segment with base offset `base`.
     pub(super) fn truncated(&mut self, end: Offset, base: Offset) {
         self.through = self.through.min(end);
         self.place = self.place.min(RecoveryPlace { segment: base.min(end), position: 0 });
         self.cuts += 1;
     }
 
-    /// The log is empty and goes on at `offset`.
+    /// Records that the log was emptied and restarts at `offset`.
     pub(super) const fn restarted(&mut self, offset: Offset) {
         self.through = offset;
         self.place = RecoveryPlace { segment: offset, position: 0 };
@@ -137,12 +142,12 @@ impl FlushState {
 }
 
 impl Log {
-    /// Everything below is on the device.
+    /// Returns the offset below which the log is durable.
     pub const fn flushed_through(&self) -> Offset {
         self.flush.through()
     }
 
-    /// Whether [`Log::flush_job`] would have work.
+    /// Returns whether the log has unflushed records within `scope`. Always `false` for a poisoned log.
     pub fn is_dirty(&self, scope: FlushScope) -> bool {
         self.poisoned.is_none() && self.flush.through < self.flush_end(scope)
     }
@@ -154,7 +159,7 @@ impl Log {
         }
     }
 
-    /// The parts of the segment files that are not known to be on the device.
+    /// Returns the regions of the segment files that are not known to be durable.
     pub(crate) fn unflushed(&self) -> Vec<FileRegion> {
         let FlushState { through, place, .. } = self.flush;
         let unflushed = self.segments.iter().filter(|segment| segment.end > through);
@@ -165,16 +170,19 @@ impl Log {
         unflushed.map(region).filter(|region| region.len > 0).collect()
     }
 
-    /// Writes the newest entries of the active segment's index. Recovery walks on from the last entry that it finds.
+    /// Writes the unsaved entries of the active segment's index. Recovery scans the segment from the last saved
+    /// entry.
     pub(crate) fn save_index(&mut self) -> Result<(), LogError> {
         if self.is_deleted || self.pending.is_some() {
-            // Its files may be another log's by now; or the last entry may be of an append that fails.
+            // A deleted log's paths may belong to another log by now, and the last entry of a pending append
+            // may become invalid.
             return Ok(());
         }
         self.active_mut().index.save_if_there_is_room()
     }
 
-    /// What must be synced for everything appended so far to be durable; `None` if it is.
+    /// Returns the syncs that make the log durable within `scope`, or `None` if it is already durable or is
+    /// poisoned.
     pub fn flush_job(&mut self, scope: FlushScope) -> Option<FlushJob> {
         let through = self.flush_end(scope);
         let are_names_synced = self.flush.names_synced == self.flush.names_version;
@@ -184,7 +192,7 @@ impl Log {
         let unsynced = |s: &&super::Segment| s.end > self.flush.through && s.base < through && s.size > 0;
         let mut targets: Vec<SyncTarget> =
             self.segments.iter().filter(unsynced).map(|s| SyncTarget::File(s.file.clone())).collect();
-        // A finished segment's index with its segment: it spares the next start a look at all its batches.
+        // Sync a sealed segment's index with the segment, so that the next start need not scan all its batches.
         let flushed = self.flush.through;
         let (_, sealed) = self.segments.split_last_mut().expect("a log has at least one segment");
         let sealed = sealed.iter_mut().filter(|s| s.end > flushed && s.base < through && s.size > 0);
@@ -210,8 +218,8 @@ impl Log {
         Some(FlushJob { note, targets, seals })
     }
 
-    /// Takes the outcome of a job. An error poisons the log: the kernel has dropped the bytes and a second sync
-    /// would lie (ST-01). Answers the flushed end.
+    /// Applies the result of a flush job, and returns the flushed offset. An error poisons the log, because the
+    /// kernel has dropped the dirty bytes and a second sync would falsely succeed (ST-01).
     pub fn flushed(&mut self, note: &FlushNote, result: io::Result<()>) -> Result<Offset, LogError> {
         if self.is_deleted {
             return Ok(self.flush.through);
@@ -229,18 +237,19 @@ impl Log {
         Ok(self.flush.through)
     }
 
-    /// Flushes everything and writes the indexes out, where the caller may wait: the last thing before an orderly
-    /// end, after which [`super::DataDir::close`] may call the directory clean. The log's name is durable only after
-    /// [`super::DataDir::sync_names`], which is called once for all logs.
+    /// Flushes all data and writes the indexes, blocking the caller. This is the log's last operation in a
+    /// clean shutdown, after which [`super::DataDir::close`] may mark the directory as clean. The name of the
+    /// log's directory becomes durable only with [`super::DataDir::sync_dir`], which is called once for all
+    /// logs.
     pub fn close(&mut self) -> Result<(), LogError> {
         self.check_writable()?;
         if self.pending.is_some() {
-            // The end would not be orderly: recovery is to look at what became of it.
+            // The shutdown is not clean: recovery must determine the result of the pending append.
             let cause = "the disk still owes the outcome of an append".to_owned();
             return Err(LogError::Poisoned { cause });
         }
         if self.is_blank() {
-            // Nothing is lost with its names: the next start makes them again.
+            // An empty log needs no sync. If its files are lost, the next start recreates them.
             self.note_point();
             return Ok(());
         }
@@ -255,7 +264,8 @@ impl Log {
             let result = job.run(&*self.context.disk);
             self.flushed(&job.note, result)?;
         }
-        // Without its index a finished segment is read whole. What the active one's lacks the next start adds.
+        // Recovery would scan all of a sealed segment that has no index. It adds missing entries to the active
+        // segment's index anyway.
         let (_, finished) = self.segments.split_last_mut().expect("a log has at least one segment");
         for file in finished.iter_mut().filter_map(|segment| segment.index.take_unsynced()) {
             SyncTarget::File(file.clone())
@@ -266,22 +276,24 @@ impl Log {
         Ok(())
     }
 
-    /// Whether it never had a record.
+    /// Returns whether the log consists of one empty segment at offset 0.
     fn is_blank(&self) -> bool {
         matches!(self.segments.as_slice(), [only] if only.base == Offset::ZERO && only.end == Offset::ZERO)
     }
 
-    /// The log start that the recovery points hold once they are written; see [`Log::is_start_kept`].
+    /// Returns a ticket for the log start offset that the next write of the recovery points persists. See
+    /// [`Log::is_log_start_ticket_valid`].
     pub(crate) const fn start_note(&self) -> StartNote {
         StartNote { start: self.log_start, cuts: self.flush.cuts }
     }
 
-    /// Whether a note that was written since is still about this log: cutting it may have lowered its start.
+    /// Returns whether the persisted log start in `ticket` still applies: the log was neither deleted nor
+    /// truncated since. A truncation may lower the log start.
     pub(crate) const fn is_start_kept(&self, note: &StartNote) -> bool {
         note.cuts == self.flush.cuts && !self.is_deleted
     }
 
-    /// What the recovery points hold of this log once they are written.
+    /// Returns this log's current recovery point, which the next write of the recovery points persists.
     pub(crate) const fn recovery_point(&self) -> RecoveryPoint {
         RecoveryPoint {
             log_start: self.log_start,

@@ -1,22 +1,23 @@
-//! Whose log a directory is: `<topic>-<partition>` with a `partition.metadata` file, as Kafka names them.
+//! The identity of a partition directory: its name, `<topic>-<partition>`, and the topic id in its
+//! `partition.metadata` file. Both follow Kafka.
 
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
 
-/// The file in each partition directory that tells the topic's id.
+/// The name of the file in each partition directory that contains the topic id.
 pub const METADATA_FILE: &str = "partition.metadata";
 
-/// Longest `partition.metadata` that is read.
+/// The maximum size of a `partition.metadata` file that is read.
 pub(super) const METADATA_BYTES_MAX: u64 = 1024;
 
-/// What a directory that waits for its removal ends with.
+/// The name suffix of a partition directory that is waiting to be removed.
 pub(super) const DELETED_SUFFIX: &str = "-delete";
 
-/// The directory name of a partition's log.
+/// Returns the directory name of a partition's log.
 pub fn dir_name(topic: &str, partition: PartitionIndex) -> String {
     format!("{topic}-{partition}")
 }
 
-/// The topic and partition that a directory name tells, if it is a partition's.
+/// Parses a directory name of the form `<topic>-<partition>`. Returns `None` for any other name.
 pub fn parse_dir_name(name: &str) -> Option<(&str, PartitionIndex)> {
     let (topic, partition) = name.rsplit_once('-')?;
     let is_number = !partition.is_empty() && partition.bytes().all(|b| b.is_ascii_digit());
@@ -26,33 +27,37 @@ pub fn parse_dir_name(name: &str) -> Option<(&str, PartitionIndex)> {
     Some((topic, PartitionIndex(partition.parse().ok()?)))
 }
 
-/// The name a directory takes until its files are removed. The id keeps two lives of one name apart.
+/// Returns the name that a deleted log's directory has until its files are removed. The topic id distinguishes
+/// topics that were recreated under the same name.
 pub(super) fn deleted_dir_name(tp: TopicPartition) -> String {
-    // The topic's name is left out: with id and suffix it might not fit the file system.
+    // Omit the topic name. With the id and suffix, it could exceed the file system's limit on name length.
     format!("{}.{}{DELETED_SUFFIX}", tp.partition, tp.topic_id)
 }
 
-/// The name of a damaged log's directory once another log has taken its place. It stays until an operator removes it.
+/// Returns the name that a damaged log's directory has after a new log replaces it. The directory stays until
+/// an operator removes it.
 pub(super) fn damaged_dir_name(tp: TopicPartition) -> String {
     format!("{}.{}-damaged", tp.partition, tp.topic_id)
 }
 
-/// The name of a copy of a damaged log until it is whole; what a crash leaves of it waits for its removal.
+/// Returns the temporary directory name for an incomplete copy of a damaged log. It has the suffix of a deleted
+/// log, so that the copy is removed after a crash.
 pub(super) fn unfinished_copy_name(tp: TopicPartition) -> String {
     format!("{}{DELETED_SUFFIX}", damaged_dir_name(tp))
 }
 
-/// Whether a directory waits for its removal.
+/// Returns whether `name` is that of a directory that is waiting to be removed.
 pub(super) fn is_deleted_dir(name: &str) -> bool {
     name.ends_with(DELETED_SUFFIX) && name.contains('.')
 }
 
-/// The content of `partition.metadata`, in Kafka's format.
+/// Returns the content of a `partition.metadata` file, in Kafka's format.
 pub(super) fn encode(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}\n")
 }
 
-/// The topic id in a `partition.metadata`.
+/// Parses the topic id from the content of a `partition.metadata` file. Returns `None` if the content is
+/// invalid.
 pub fn decode(text: &[u8]) -> Option<TopicId> {
     let text = std::str::from_utf8(text).ok()?;
     let field = |name| text.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':').map(str::trim));
@@ -62,7 +67,7 @@ pub fn decode(text: &[u8]) -> Option<TopicId> {
     parse_topic_id(field("topic_id")?)
 }
 
-/// Reads what [`TopicId`] prints: URL-safe base64 without padding.
+/// Parses the text form of a [`TopicId`]: URL-safe base64 without padding.
 pub(crate) fn parse_topic_id(text: &str) -> Option<TopicId> {
     if text.len() != 22 {
         return None;

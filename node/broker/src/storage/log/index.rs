@@ -1,16 +1,21 @@
-//! The sparse index of one segment: where batches are, and how large timestamps have become, every few KiB.
+//! The sparse index of one segment. Every few KiB, an entry records a batch's position and the largest
+//! timestamp so far.
 //!
-//! One file serves Kafka's offset and time index. It can always be rebuilt from the segment, so it is written
-//! lazily and never synced for safety; entries are checked one by one when they are read, and a bad one only
-//! costs a longer scan. Each entry also carries a checksum over the identity of the batches since the entry
-//! before it, because a batch's own CRC covers neither offset, epoch nor partition (ST-07): whoever is led
-//! through a span by the index holds the span's batches against it ([`SpanCheck`]).
+//! One file replaces Kafka's offset index and time index. It can always be rebuilt from the segment, so it is
+//! written lazily and safety never depends on syncing it. Each entry is verified when it is read, and an
+//! invalid entry only causes a longer scan.
+//!
+//! The batches between two consecutive entries form a *span*. Each entry also has a checksum over the
+//! identities of the batches in the span before it, because a batch's own CRC covers neither offset, epoch nor
+//! partition (ST-07). A reader that the index directs to a span verifies the span's batches against that
+//! checksum ([`SpanCheck`]).
 //!
 //! ```text
 //! header (64): "HWINDEX1" | topic id 16 | partition 4 | base offset 8 | generation 8 | zeroes 16 | CRC 4
 //! entry  (32): base offset 8 | position 4 | leader epoch 4 | max timestamp before 8 | span CRC 4 | CRC 4
 //! ```
-//! A sealed segment's last entry stands at the segment's end and so tells end offset and max timestamp.
+//! The last entry of a sealed segment, its *seal*, is at the segment's end, and records the end offset and the
+//! largest timestamp.
 
 use super::error::LogError;
 use super::file::{OpenFiles, SegmentFile};
@@ -28,17 +33,19 @@ const MAGIC: &[u8; 8] = b"HWINDEX1";
 pub(super) const HEADER_BYTES: usize = 64;
 const ENTRY_BYTES: usize = 32;
 
-/// How many entries wait in memory before they are written: a page of the file.
+/// The number of index entries that are buffered in memory before they are written: one page of the file.
 const UNSAVED_MAX: usize = 128;
-/// How many saved entries are read at once when a search has come down to so few.
+/// The number of saved index entries that are read in one block, once a binary search has narrowed the range to
+/// that many.
 const READ_MAX: usize = 64;
 
-/// What distinguishes this segment from every other, and from an earlier file of its name.
+/// The identity in an index file's header, which distinguishes its segment from all others, including earlier
+/// files of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexIdentity {
     pub(super) partition: TopicPartition,
     pub(super) base: Offset,
-    /// Counts the segment files that the log has made.
+    /// The sequence number of this segment file among those that the log has created.
     pub(super) generation: u64,
 }
 
@@ -55,7 +62,7 @@ impl IndexIdentity {
         out
     }
 
-    /// The identity in a file's header, if it is whole.
+    /// Decodes the identity from an index file's header. Returns `None` if the header is damaged.
     fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
         let topic_id = TopicId(field(bytes, 8));
         let partition = PartitionIndex(i32::from_be_bytes(field(bytes, 24)));
@@ -67,23 +74,25 @@ impl IndexIdentity {
         (identity.encode() == *bytes).then_some(identity)
     }
 
-    /// What every checksum of this index starts from.
+    /// Returns the seed of all checksums in this index, which ties them to the segment's identity.
     fn seed(&self) -> u32 {
         crc32c(&self.encode())
     }
 }
 
-/// One entry: a batch boundary and what is known about the batches before it.
+/// An index entry: a batch boundary in the segment, and a summary of the batches before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexEntry {
-    /// The base offset of the batch at `position` (in the seal: the segment's end offset).
+    /// The base offset of the batch at `position`. In the last entry of a sealed segment, the segment's end
+    /// offset.
     pub(super) base_offset: Offset,
     pub(super) position: u32,
-    /// The epoch of the last batch before `position`.
+    /// The leader epoch of the last batch before `position`.
     pub(super) epoch: LeaderEpoch,
     /// The largest timestamp of the segment's batches before `position`.
     pub(super) max_timestamp: Timestamp,
-    /// The chained checksum over the identities of the batches between the entry before and this one.
+    /// The chained checksum over the base offset, leader epoch and CRC of each batch between the previous entry
+    /// and this one.
     pub(super) span_crc: u32,
 }
 
@@ -116,7 +125,8 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("the slice has N bytes by construction")
 }
 
-/// What the batches since the last entry add up to.
+/// The running checksum over the batches since the last index entry, and the file position where those batches
+/// start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Span {
     from: u32,
@@ -134,7 +144,8 @@ impl Span {
     }
 }
 
-/// Holds the batches between two entries of an index against the later one's checksum.
+/// Verifies a span, which is the batches between two consecutive index entries, against the checksum in the
+/// later entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpanCheck {
     span: Span,
@@ -147,33 +158,34 @@ impl SpanCheck {
         Self { span: Span { from, crc: seed }, until: until.position, expected: until.span_crc }
     }
 
-    /// Where the span begins.
+    /// Returns the file position at which the span of batches starts.
     pub(super) fn from(&self) -> u64 {
         u64::from(self.span.from)
     }
 
-    /// Where it ends.
+    /// Returns the file position at which the span of batches ends (exclusive).
     pub(super) fn until(&self) -> u64 {
         u64::from(self.until)
     }
 
-    /// Whether a batch at this position lies in the span.
+    /// Returns whether a batch at `position` starts before the end of the span.
     pub(super) fn covers(&self, position: u64) -> bool {
         position < u64::from(self.until)
     }
 
-    /// Takes the span's next batch.
+    /// Adds the span's next batch to the running checksum.
     pub(super) fn add(&mut self, header: &BatchHeader) {
         self.span.add(header);
     }
 
-    /// Whether the batches taken, which must be all of the span, are those that were appended there.
+    /// Returns whether the added batches match the checksum in the index. The caller must have added every
+    /// batch of the span.
     pub(super) fn holds(&self) -> bool {
         guard!(IndexSpan, self.span.crc == self.expected)
     }
 }
 
-/// The entries that an index has saved, for whoever checks its segment without the log's lock.
+/// A read-only handle to the entries saved in an index file, for verifying the segment without the log's lock.
 #[derive(Clone, Debug)]
 pub(super) struct SavedSpans {
     file: Arc<SegmentFile>,
@@ -181,28 +193,32 @@ pub(super) struct SavedSpans {
     saved: usize,
 }
 
-/// A walk along saved entries. Damaged ones are stepped over.
+/// A cursor over the spans of batches between consecutive saved index entries. It skips damaged entries.
 #[derive(Debug)]
 pub(super) struct SpanWalk<'a> {
     spans: &'a SavedSpans,
-    /// Entries behind it are of batches that are gone.
+    /// The last valid position in the segment file. Index entries after it describe batches that no longer
+    /// exist.
     limit: u64,
-    /// The entry with which the present span begins; none at the segment's beginning, and behind a damaged one.
+    /// The index entry at which the current span starts. `None` at the start of the segment, and after a
+    /// damaged entry.
     begin: Option<IndexEntry>,
-    /// The number of the entry that ends it.
+    /// The number of the index entry at which the current span ends.
     next: usize,
-    /// Entries that were read together, and the number of the first.
+    /// The last block of entries read from the file: the number of its first entry, and the entries (`None` if
+    /// damaged).
     block: (usize, Vec<Option<IndexEntry>>),
 }
 
 impl SavedSpans {
-    /// Begins with the span that holds `position`.
+    /// Returns a cursor that starts at the span that contains `position`, and ignores index entries after the
+    /// file position `limit`.
     pub(super) fn walk(&self, position: u64, limit: u64) -> SpanWalk<'_> {
         let mut walk = SpanWalk { spans: self, limit, begin: None, next: 0, block: (0, Vec::new()) };
         let (mut low, mut high) = (0, self.saved);
         while low < high {
             let middle = low + (high - low) / 2;
-            // One that is damaged costs no more than a longer walk.
+            // A damaged entry only makes the cursor start earlier.
             match self.read(middle, 1).first().copied().flatten() {
                 Some(entry) if u64::from(entry.position) <= position => {
                     (walk.begin, walk.next) = (Some(entry), middle + 1);
@@ -214,7 +230,8 @@ impl SavedSpans {
         walk
     }
 
-    /// So many entries from `first` on; none where one is damaged, or where they cannot be read.
+    /// Reads up to `count` index entries, starting at entry number `first`. A damaged or unreadable entry is
+    /// `None`.
     fn read(&self, first: usize, count: usize) -> Vec<Option<IndexEntry>> {
         let count = count.min(self.saved.saturating_sub(first));
         let mut bytes = vec![0; count * ENTRY_BYTES];
@@ -226,7 +243,8 @@ impl SavedSpans {
 }
 
 impl SpanWalk<'_> {
-    /// Where the present span begins, with the offset there and the epoch before it.
+    /// Returns the start of the current span: its file position, its base offset, and the leader epoch before
+    /// it. `None` if the span starts at no valid index entry.
     pub(super) fn begin(&self) -> Option<(u64, Offset, LeaderEpoch)> {
         self.begin.map(|entry| (u64::from(entry.position), entry.base_offset, entry.epoch))
     }
@@ -241,7 +259,8 @@ impl SpanWalk<'_> {
         entry.filter(|entry| u64::from(entry.position) <= self.limit)
     }
 
-    /// What the batches of the present span must add up to, if both its entries are good.
+    /// Returns the checksum verifier for the current span, or `None` if an index entry that bounds the span is
+    /// missing or damaged.
     pub(super) fn check(&mut self) -> Option<SpanCheck> {
         let until = self.entry(self.next)?;
         let is_first = self.next == 0;
@@ -249,12 +268,12 @@ impl SpanWalk<'_> {
         Some(SpanCheck::new(self.spans.seed, from, &until))
     }
 
-    /// Where the next good entry is.
+    /// Returns the file position of the next valid index entry, if any.
     pub(super) fn next_boundary(&mut self) -> Option<u64> {
         (self.next..self.spans.saved).find_map(|number| self.entry(number)).map(|e| u64::from(e.position))
     }
 
-    /// Goes on from `position`, where a span ends.
+    /// Moves the cursor to the span that starts at `position`, where the previous span ended.
     pub(super) fn advance(&mut self, position: u64) {
         self.begin = None;
         while self.next < self.spans.saved {
@@ -271,7 +290,7 @@ impl SpanWalk<'_> {
     }
 }
 
-/// An index file by itself, for those who look at a segment without opening its log.
+/// A standalone reader of an index file, for tools that inspect a segment without opening its log.
 #[derive(Debug)]
 pub struct IndexFile {
     seed: u32,
@@ -279,19 +298,20 @@ pub struct IndexFile {
     check: Option<SpanCheck>,
 }
 
-/// What lies where a segment's index should be.
+/// The result of matching an index file against the segment that it should belong to.
 #[derive(Debug)]
 pub enum FoundIndex {
-    /// Nothing, or nothing that is readable.
+    /// The index file is missing, or its header is unreadable.
     Nothing,
-    /// The index of another partition or segment.
+    /// The index file belongs to another partition or segment. Contains the partition from its header.
     Foreign(TopicPartition),
-    /// The segment's index.
+    /// The index file belongs to the expected segment.
     Own(IndexFile),
 }
 
 impl IndexFile {
-    /// Reads the index of the segment that begins at `base`.
+    /// Parses the bytes of an index file, and checks that it belongs to the segment of `partition` that starts
+    /// at `base`.
     pub fn find(bytes: &[u8], partition: TopicPartition, base: Offset) -> FoundIndex {
         let Some((header, entries)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return FoundIndex::Nothing;
@@ -302,15 +322,16 @@ impl IndexFile {
         }
         let seed = identity.seed();
         let entries = entries.as_chunks::<ENTRY_BYTES>().0.iter();
-        // What follows a damaged entry proves nothing: the broker does not look at it either.
+        // Entries after a damaged one prove nothing, and the broker ignores them too.
         let entries: Vec<_> = entries.map_while(|entry| IndexEntry::decode(entry, seed)).collect();
         let mut entries = entries.into_iter();
         let check = entries.next().map(|first| SpanCheck::new(seed, 0, &first));
         FoundIndex::Own(Self { seed, entries, check })
     }
 
-    /// Takes the segment's next batch, or its end. If a span ends there: where it began, and whether its batches are
-    /// those that were appended.
+    /// Processes the segment's next batch, or the segment's end if `header` is `None`. If a span between two
+    /// index entries ends at `position`, returns the span's start position and whether its batches match the
+    /// index checksum.
     pub fn observe(&mut self, position: u64, header: Option<&BatchHeader>) -> Option<(u64, bool)> {
         let check = self.check.as_mut()?;
         let ended = (!check.covers(position)).then(|| (check.from(), check.holds()));
@@ -325,15 +346,16 @@ impl IndexFile {
     }
 }
 
-/// A segment's index: entries on disk, the newest ones in memory.
+/// The sparse offset and time index of a segment. Older entries are in the index file, and the newest are
+/// buffered in memory.
 #[derive(Debug)]
 pub(super) struct Index {
     disk: Arc<dyn Disk>,
     pool: Arc<OpenFiles>,
     path: PathBuf,
-    /// Present once something was saved.
+    /// The index file. `None` until the first entries are saved.
     file: Option<Arc<SegmentFile>>,
-    /// Something was saved since [`Index::take_unsynced`].
+    /// Whether entries were saved since the last call of [`SegmentIndex::take_unsynced`].
     is_unsynced: bool,
     identity: IndexIdentity,
     seed: u32,
@@ -343,31 +365,33 @@ pub(super) struct Index {
     span: Span,
     max_timestamp: Timestamp,
     epoch: LeaderEpoch,
-    /// The saved entry that was found last: who reads on begins there. A hint, checked before it is believed.
+    /// The number of the saved entry that the last search found. A sequential reader's next search starts
+    /// there. It is only a hint, and is verified before use.
     found: AtomicUsize,
 }
 
-/// Where a scan finds the batch that holds an offset.
+/// The starting point of a scan for the batch that contains an offset.
 #[derive(Debug)]
 pub(super) enum Place {
-    /// From this position on.
+    /// The scan starts at this byte position in the segment file.
     At(u64),
-    /// Where the saved entries say: this index has no others.
+    /// The position must still be looked up in the index file. Contains a copy of the index that has only the
+    /// saved entries.
     Saved(Box<Index>),
 }
 
-/// What a block of saved entries shows of an entry that is looked for.
+/// The result of searching one block of saved index entries for the last entry that precedes a target.
 struct Block {
-    /// Its number and its position, if it is there.
+    /// The entry number and segment position of the block's last entry that precedes the target, if any.
     last: Option<(usize, u64)>,
-    /// Whether the one behind it is there, too, and in order.
+    /// Whether the block also contains a valid entry after `last`.
     has_next: bool,
-    /// Whether all entries of the block lie before.
+    /// Whether every entry in the block precedes the target.
     is_exhausted: bool,
 }
 
 impl Index {
-    /// The index of a new, empty segment. Nothing is written yet.
+    /// Creates the index of a new, empty segment, without writing a file.
     pub(super) fn new(
         disk: Arc<dyn Disk>,
         pool: Arc<OpenFiles>,
@@ -394,10 +418,10 @@ impl Index {
         }
     }
 
-    /// The index as it was saved, up to its last good entry at or below `position_max`. `None` if the file is
-    /// missing, of another segment, or unreadable in its header: then it is to be rebuilt.
+    /// Loads a saved index, up to its last valid entry at or below `position_max`. Returns `None` if the file
+    /// is missing, belongs to another segment or has an unreadable header; the index must then be rebuilt.
     ///
-    /// The caller goes on from [`Index::resume_position`] with [`Index::observe`].
+    /// The caller must pass the batches from [`SegmentIndex::resume_position`] on to [`SegmentIndex::observe`].
     pub(super) fn load(
         disk: Arc<dyn Disk>,
         pool: Arc<OpenFiles>,
@@ -437,32 +461,33 @@ impl Index {
         self.epoch = entry.map_or(LeaderEpoch::NONE, |e| e.epoch);
     }
 
-    /// The segment's base offset.
+    /// Returns the segment's base offset.
     pub(super) fn base(&self) -> Offset {
         self.identity.base
     }
 
-    /// The number in the header that tells this file from earlier ones of the same name.
+    /// Returns the generation in the index header, which distinguishes this file from earlier files of the same
+    /// name.
     pub(super) fn generation(&self) -> u64 {
         self.identity.generation
     }
 
-    /// How many entries there are.
+    /// Returns the number of index entries, saved and unsaved.
     pub(super) fn len(&self) -> usize {
         self.saved + self.unsaved.len()
     }
 
-    /// The largest timestamp of all batches observed.
+    /// Returns the largest timestamp of the segment's batches that the index has observed.
     pub(super) fn max_timestamp(&self) -> Timestamp {
         self.max_timestamp
     }
 
-    /// The epoch of the last batch observed.
+    /// Returns the leader epoch of the last batch that the index has observed.
     pub(super) fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// The last entry.
+    /// Returns the last index entry, or `None` if there is none or it is unreadable.
     pub(super) fn last(&self) -> Option<IndexEntry> {
         match self.unsaved.last() {
             Some(entry) => Some(*entry),
@@ -470,12 +495,14 @@ impl Index {
         }
     }
 
-    /// Where batches are to be observed from after [`Index::load`] or [`Index::truncate`].
+    /// Returns the file position from which the caller must pass batches to [`SegmentIndex::observe`] after
+    /// [`SegmentIndex::load`] or [`SegmentIndex::truncate`].
     pub(super) fn resume_position(&self) -> u64 {
         u64::from(self.span.from)
     }
 
-    /// Takes note of a batch appended at `position`. Every batch must come by, in order.
+    /// Records a batch that was appended at `position`, and adds an entry if the index interval has passed.
+    /// Must be called for every batch, in order.
     pub(super) fn observe(&mut self, position: u64, header: &BatchHeader) {
         let position = u32::try_from(position).expect("a segment rolls before 2 GiB");
         if position - self.span.from >= self.interval_bytes && position > self.span.from {
@@ -486,7 +513,8 @@ impl Index {
         self.epoch = header.leader_epoch;
     }
 
-    /// Begins a new entry at damage, and another one behind it. Later checks then blame no good neighbour for it.
+    /// Adds an index entry at `position`. Recovery calls this at both ends of a damaged range, so that later
+    /// checksum failures do not implicate the valid batches next to it.
     pub(super) fn divide(&mut self, position: u64, base_offset: Offset) {
         let position = u32::try_from(position).expect("a segment rolls before 2 GiB");
         if position > self.span.from {
@@ -506,7 +534,7 @@ impl Index {
         self.span = Span { from: position, crc: self.seed };
     }
 
-    /// Ends the index of a segment that gets no more batches.
+    /// Adds the final entry, at the segment's end, when the segment is sealed.
     pub(super) fn seal(&mut self, size: u64, end: Offset) {
         let position = u32::try_from(size).expect("a segment rolls before 2 GiB");
         if self.last().is_none_or(|last| last.position != position) {
@@ -514,12 +542,12 @@ impl Index {
         }
     }
 
-    /// Whether a page of entries waits to be written.
+    /// Returns whether a full page of index entries is waiting to be written.
     pub(super) fn wants_save(&self) -> bool {
         self.unsaved.len() >= UNSAVED_MAX
     }
 
-    /// Writes the entries that are in memory only. Creates the file at the first time.
+    /// Writes the unsaved index entries. The first write creates the file.
     pub(super) fn save(&mut self) -> Result<(), LogError> {
         if self.unsaved.is_empty() {
             return Ok(());
@@ -527,8 +555,8 @@ impl Index {
         self.write_unsaved().map_err(LogError::io("write", &self.path))
     }
 
-    /// As [`Index::save`], but a full disk is no failure: the entries stay in memory, and what is lost with them can be
-    /// rebuilt.
+    /// Like [`SegmentIndex::save`], but ignores a full disk. The entries then stay in memory, and can be
+    /// rebuilt if they are lost.
     pub(super) fn save_if_there_is_room(&mut self) -> Result<(), LogError> {
         match self.save() {
             Err(error) if error.is_disk_full() => Ok(()),
@@ -547,8 +575,8 @@ impl Index {
         };
         let bytes: Vec<u8> = self.unsaved.iter().flat_map(|e| e.encode(self.seed)).collect();
         let position = (HEADER_BYTES + self.saved * ENTRY_BYTES) as u64;
-        // Entries of a longer, older index must not seem to follow these. Only then: a cut waits while the device writes the
-        // file, and so would the producer.
+        // Stale entries of a longer, older index must not appear to follow these. Truncate only if there are
+        // any, because a truncation waits for the file's writeback and would block the producer.
         if self.has_stale_entries() {
             file.handle()?.truncate(position)?;
         }
@@ -559,12 +587,12 @@ impl Index {
         Ok(())
     }
 
-    /// Where the file is or will be.
+    /// Returns the path of the index file, which may not exist yet.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Follows a rename that has been made.
+    /// Updates the stored path after the caller has renamed the index file.
     pub(super) fn moved_to(&mut self, path: &Path) {
         self.path = path.to_owned();
         if let Some(file) = &self.file {
@@ -572,17 +600,19 @@ impl Index {
         }
     }
 
-    /// The file, if one was made.
+    /// Returns the index file, or `None` if it has not been created.
     pub(super) fn file(&self) -> Option<&Arc<SegmentFile>> {
         self.file.as_ref()
     }
 
-    /// The file, if it holds something that nobody has been asked to sync. From here on it counts as asked.
+    /// Returns the index file if entries were saved since the last call, and clears that flag. The caller must
+    /// sync the file.
     pub(super) fn take_unsynced(&mut self) -> Option<Arc<SegmentFile>> {
         self.file.clone().filter(|_| std::mem::take(&mut self.is_unsynced))
     }
 
-    /// Forgets everything from `position` on. The caller goes on from [`Index::resume_position`].
+    /// Drops the index entries at or after `position`, without changing the file. The caller must observe the
+    /// batches from [`SegmentIndex::resume_position`] on again.
     pub(super) fn truncate(&mut self, position: u64) {
         while self.unsaved.last().is_some_and(|e| u64::from(e.position) >= position) {
             self.unsaved.pop();
@@ -598,14 +628,14 @@ impl Index {
         self.continue_from(self.last());
     }
 
-    /// Whether the file holds more than the entries that count.
+    /// Returns whether the index file contains stale data after its valid entries.
     pub(super) fn has_stale_entries(&self) -> bool {
         let len = self.file.as_ref().and_then(|file| file.handle().and_then(|handle| handle.len()).ok());
         len.is_some_and(|len| len > (HEADER_BYTES + self.saved * ENTRY_BYTES) as u64)
     }
 
-    /// Makes the file forget durably what [`Index::truncate`] forgot: once the segment has grown again, an entry
-    /// from before the cut could seem to be right.
+    /// Durably removes from the file the entries that [`SegmentIndex::truncate`] dropped. Otherwise a stale
+    /// entry could appear valid after the segment has grown again.
     pub(super) fn cut_file(&self) -> Result<(), LogError> {
         let Some(file) = &self.file else { return Ok(()) };
         let len = (HEADER_BYTES + self.saved * ENTRY_BYTES) as u64;
@@ -616,12 +646,13 @@ impl Index {
         cut.map_err(LogError::io("cut", &self.path))
     }
 
-    /// The position from which a scan finds the batch that holds `offset`.
+    /// Returns the file position from which a scan finds the batch that contains `offset`.
     pub(super) fn position_of_offset(&self, offset: Offset) -> u64 {
         self.last_before(|e| e.base_offset <= offset).1
     }
 
-    /// As [`Index::position_of_offset`], for whoever reads later: nothing is read now.
+    /// Like [`SegmentIndex::position_of_offset`], but performs no I/O. If the lookup needs the index file, it
+    /// is deferred to the caller.
     pub(super) fn place_of_offset(&self, offset: Offset) -> Place {
         match self.unsaved.partition_point(|entry| entry.base_offset <= offset) {
             0 => Place::Saved(Box::new(Self {
@@ -637,31 +668,34 @@ impl Index {
         }
     }
 
-    /// As [`Index::position_of_offset`], with the check of the span that begins there; none where the index ends.
+    /// Like [`SegmentIndex::position_of_offset`], but also returns the checksum verifier for the span of
+    /// batches that starts there. The verifier is `None` if no index entry follows.
     pub(super) fn span_of_offset(&self, offset: Offset) -> (u64, Option<SpanCheck>) {
         let (next, position) = self.last_before(|e| e.base_offset <= offset);
         let from = u32::try_from(position).expect("entries have positions of 32 bits");
         (position, self.entry(next).map(|until| SpanCheck::new(self.seed, from, &until)))
     }
 
-    /// The saved entries, for whoever reads them without the log's lock.
+    /// Returns a handle to the saved index entries that can be used without the log's lock, or `None` if there
+    /// is no index file.
     pub(super) fn saved_spans(&self) -> Option<SavedSpans> {
         let file = self.file.clone()?;
         Some(SavedSpans { file, seed: self.seed, saved: self.saved })
     }
 
-    /// The first entry behind `position`.
+    /// Returns the first index entry after the file position `position`.
     pub(super) fn entry_behind(&self, position: u64) -> Option<IndexEntry> {
         let (next, _) = self.last_before(|e| u64::from(e.position) <= position);
         self.entry(next)
     }
 
-    /// The last batch boundary at or below `position` that the index knows; 0 if none.
+    /// Returns the last indexed batch boundary at or below `position`, or 0 if there is none.
     pub(super) fn boundary_at_or_below(&self, position: u64) -> u64 {
         self.last_before(|e| u64::from(e.position) <= position).1
     }
 
-    /// The check of the last span that is complete, for whoever goes on from its end.
+    /// Returns the checksum verifier for the span of batches that ends at the last index entry. Recovery uses
+    /// it before it resumes from that entry.
     pub(super) fn last_span(&self) -> Option<SpanCheck> {
         let last = self.len().checked_sub(1)?;
         let from = if last == 0 { 0 } else { self.entry(last - 1)?.position };
@@ -675,13 +709,15 @@ impl Index {
         }
     }
 
-    /// The position from which a scan finds the first batch with a timestamp of at least `timestamp`.
+    /// Returns the file position from which a scan finds the first batch with a timestamp of at least
+    /// `timestamp`.
     pub(super) fn position_of_timestamp(&self, timestamp: Timestamp) -> u64 {
         self.last_before(|e| e.max_timestamp < timestamp).1
     }
 
-    /// How many entries `is_before` holds for (it holds for a prefix of them), and the position of the last of those;
-    /// 0 if for none. A damaged entry costs speed only: the scan then starts at the last good entry before it.
+    /// Searches for the last index entry that satisfies `is_before`, which must be true for a prefix of the
+    /// entries. Returns the length of that prefix and the entry's segment position, or `(0, 0)` if no entry
+    /// matches. A damaged entry only costs speed, because the scan then starts at an earlier valid entry.
     fn last_before(&self, is_before: impl Fn(&IndexEntry) -> bool) -> (usize, u64) {
         let in_memory = self.unsaved.partition_point(&is_before);
         if in_memory > 0 {
@@ -710,7 +746,8 @@ impl Index {
         }
     }
 
-    /// [`Index::last_before`] in one read, if the entries from `first` on show where it is.
+    /// The fast path of [`SegmentIndex::last_before`]: reads one block of entries, starting at entry number
+    /// `first`. Returns `None` if that block does not determine the result.
     fn last_before_near(
         &self,
         first: usize,
@@ -718,15 +755,16 @@ impl Index {
     ) -> Option<(usize, u64)> {
         let len = self.saved.checked_sub(first)?.min(READ_MAX);
         let block = self.last_in_block(first, len, is_before).ok()?;
-        // All that is read lies before: so does the end, if this is it.
+        // If every entry in the block precedes the target, the result is known only if the block is the last
+        // one.
         let is_shown = block.has_next || (block.is_exhausted && first + len == self.saved);
         let (number, position) = block.last.filter(|_| is_shown)?;
         self.found.store(number, Relaxed);
         Some((number + 1, position))
     }
 
-    /// Reads a block of saved entries, at most [`READ_MAX`], and looks for the last one that `is_before` holds for. A
-    /// damaged one counts as one for which it does not.
+    /// Reads `len` saved entries, at most [`READ_ENTRIES_MAX`], and searches them for the last one that
+    /// satisfies `is_before`. A damaged entry counts as not satisfying it.
     fn last_in_block(
         &self,
         first: usize,

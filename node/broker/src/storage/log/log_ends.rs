@@ -1,11 +1,13 @@
-//! How far each log has reached at least, for a start after a killed process: the file `log-ends`.
+//! The `log-ends` file: a lower bound on each log's end offset, for recovery after a killed process.
 //!
-//! Such a start counts as complete, because the page cache has kept all that was written. But behind its recovery point, a log
-//! that somebody has removed or shortened looks as if it never had more. It would lead, and its followers would cut their
-//! copies. This file tells the two cases apart.
+//! After a kill, the logs count as complete, because the page cache still has everything that was written. But
+//! if a log's files were deleted or shortened after its recovery point, the log looks as if it never had those
+//! records. The replica could become leader, and its followers would truncate their copies. This file lets
+//! recovery detect that case.
 //!
-//! The file is never synced, and is believed only while its page cache is still there. Each log has a slot in it, which is
-//! written over after an append. To keep that cheap, all logs together get about one write in a millisecond.
+//! The file is never synced, and is trusted only while its page cache is intact. Each log has one slot, which
+//! is overwritten after an append. To keep this cheap, all logs together are limited to about one write per
+//! millisecond.
 
 use crate::storage::disk::{Disk, DiskFile, read_exact_at};
 use highwater_core::batch::crc32c;
@@ -18,36 +20,41 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-/// The file's name within the data directory.
+/// The name of the log end offsets file in the data directory.
 pub(super) const LOG_ENDS_FILE: &str = "log-ends";
 
-/// Topic id, partition, end and checksum. No slot spans two pages, so a killed process leaves none half written.
+/// The size of one log's slot: topic id, partition, end offset and checksum. No slot spans two pages, so a
+/// killed process cannot leave one partly written.
 const SLOT_BYTES: usize = 32;
 const CHECKSUM_AT: usize = 28;
 
-/// About 8 million partitions.
+/// The maximum size of the `log-ends` file that is read, enough for about 8 million partitions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// After a quiet time, so many appends in a row are noted.
+/// The burst size of the rate limit: the number of consecutive appends that are recorded after an idle period.
 const BURST: i64 = 1000;
 
-/// See the [module](self). A leaf lock.
+/// The `log-ends` file, which records a lower bound on each log's end offset. See the [module](self). No other
+/// lock of the log layer is acquired while its lock is held.
 #[derive(Debug, Default)]
 pub(super) struct LogEnds {
     table: Mutex<Table>,
-    /// The millisecond up to which the notes so far have used the rate.
+    /// The state of the rate limit: the Unix millisecond up to which earlier writes have used the budget of one
+    /// write per millisecond.
     used_until: AtomicI64,
 }
 
+/// The open `log-ends` file and the assignment of its slots to logs.
 #[derive(Debug, Default)]
 struct Table {
-    /// `None` if the disk refuses the file.
+    /// The open `log-ends` file, or `None` if a disk error has disabled it.
     file: Option<Arc<dyn DiskFile>>,
     slots: SortedMap<TopicPartition, Slot>,
     free: Vec<u64>,
     slot_count: u64,
 }
 
+/// One log's slot in the `log-ends` file: the slot's index, and the end offset last written to it.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     number: u64,
@@ -55,25 +62,27 @@ struct Slot {
 }
 
 impl LogEnds {
-    /// Opens the file. It is emptied unless the process that wrote it was killed, and has left its page cache.
+    /// Opens the `log-ends` file, and clears it unless `is_trusted`. The file is trusted only if the previous
+    /// process was killed and its page cache is intact.
     pub(super) fn open(disk: &dyn Disk, dir: &Path, is_believed: bool) -> Self {
         let path = dir.join(LOG_ENDS_FILE);
         let table = disk.open_volatile(&path).and_then(|file| Table::read(file, is_believed));
         let table = table.unwrap_or_else(|error| {
-            tracing::debug!(path = %path.display(), %error, "the ends of logs are not noted");
-            // What stays in it would be out of date at the next start.
+            tracing::debug!(path = %path.display(), %error, "log end offsets will not be recorded");
+            // The file's content would be stale at the next start.
             let _ = disk.remove(&path);
             Table::default()
         });
         Self { table: Mutex::new(table), used_until: AtomicI64::new(0) }
     }
 
-    /// The offset that a log is known to have reached.
+    /// Returns the end offset that the log is known to have reached, if one is recorded.
     pub(super) fn reached(&self, tp: TopicPartition) -> Option<Offset> {
         self.table.lock().slots.get(&tp).map(|slot| slot.end)
     }
 
-    /// Whether the rate allows another note now. Two threads may take the same turn, which costs one write more.
+    /// Returns whether the rate limit allows another write now, and consumes one permit if so. Two threads may
+    /// get the same permit, which only costs an extra write.
     pub(super) fn take_turn(&self, now: Timestamp) -> bool {
         let used_until = self.used_until.load(Relaxed);
         let has_clock_gone_back = used_until > now.0 + BURST;
@@ -84,7 +93,7 @@ impl LogEnds {
         true
     }
 
-    /// An append up to `end` has succeeded.
+    /// Records that the log has reached the offset `end`, after a successful append.
     pub(super) fn note(&self, tp: TopicPartition, end: Offset) {
         let mut table = self.table.lock();
         if table.file.is_none() {
@@ -98,14 +107,14 @@ impl LogEnds {
         table.write(number, &encode(tp, end));
     }
 
-    /// To be called before a log is cut.
+    /// Lowers the log's recorded end offset to at most `end`. Must be called before the log is truncated.
     pub(super) fn lower(&self, tp: TopicPartition, end: Offset) {
         if self.reached(tp).is_some_and(|reached| reached > end) {
             self.note(tp, end);
         }
     }
 
-    /// To be called before a log is deleted or emptied.
+    /// Clears and frees the log's slot. Must be called before the log is deleted or emptied.
     pub(super) fn forget(&self, tp: TopicPartition) {
         let mut table = self.table.lock();
         if let Some(slot) = table.slots.remove(&tp) {
@@ -142,7 +151,8 @@ impl Table {
         })
     }
 
-    /// After an error the file might claim more than a log has. So it is emptied, which needs no room, and begins anew.
+    /// Writes the slot with index `number`. After a write error, the file could overstate a log's end, so it is
+    /// truncated to zero, which needs no free space, and the table is reset.
     fn write(&mut self, number: u64, bytes: &[u8; SLOT_BYTES]) {
         let Some(file) = &self.file else { return };
         if file.write_now(number * SLOT_BYTES as u64, bytes).is_err() {
@@ -162,7 +172,7 @@ fn encode(tp: TopicPartition, end: Offset) -> [u8; SLOT_BYTES] {
     bytes
 }
 
-/// `None` for a slot that is free or damaged.
+/// Decodes a slot into its partition and end offset. Returns `None` if the slot is free or damaged.
 fn decode(bytes: &[u8; SLOT_BYTES]) -> Option<(TopicPartition, Offset)> {
     if bytes[CHECKSUM_AT..] != crc32c(&bytes[..CHECKSUM_AT]).to_be_bytes() {
         return None;
@@ -206,6 +216,6 @@ mod tests {
         let ends = LogEnds::default();
         let turns = |at| (0..5000).filter(|_| ends.take_turn(Timestamp(at))).count();
         assert_eq!([turns(1_000_000), turns(1_000_000), turns(1_000_003)], [1000, 0, 3]);
-        assert_eq!([turns(5000), turns(5002)], [1, 1], "a clock that went back stops no notes");
+        assert_eq!([turns(5000), turns(5002)], [1, 1], "a clock that jumps backwards does not block writes");
     }
 }

@@ -1,7 +1,9 @@
-//! What compaction does with transactions: aborted records go at once, a marker only long after its last record.
+//! Compaction of transactional data: aborted records are removed immediately, but a transaction marker only
+//! long after its transaction's last record.
 //!
-//! Without its marker a transaction would be open for ever, or end as its producer's next one does. So a pass that meets no batch
-//! of a transaction gives the marker a delete horizon, as it does a tombstone, and a pass behind that horizon drops it.
+//! Without its marker, a transaction would stay open forever, or take the outcome of its producer's next
+//! transaction. A pass that finds no remaining batch of a transaction therefore gives the marker a delete
+//! horizon, as for a tombstone, and a pass after that horizon removes the marker.
 
 use highwater_core::batch::BatchHeader;
 use highwater_core::guard;
@@ -9,24 +11,26 @@ use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::{Aborted, AbortedBatches};
 use highwater_core::sorted::SortedSet;
 
-/// What one pass knows of the log's transactions.
+/// The transaction state that one compaction pass tracks while it reads the log.
 #[derive(Debug, Default)]
 pub(crate) struct CleanedTransactions {
     pub(super) aborted: AbortedBatches,
     drops_markers: bool,
-    /// Producers of which the pass has met a batch since their last marker.
+    /// The producers for which the pass has seen a transactional batch since their last marker.
     open: SortedSet<ProducerId>,
-    /// Markers without a batch, since the replica was last told.
+    /// The offsets of markers whose transactions have no batches left, and that have not been reported to the
+    /// replica yet.
     pub(super) emptied: SortedSet<Offset>,
 }
 
 impl CleanedTransactions {
-    /// `drops_markers` only while all replicas are in sync: another one may have the records, and still need their marker.
+    /// Creates the transaction state for a compaction pass. Set `should_drop_markers` only while all replicas
+    /// are in sync, because a lagging replica may still have the records and need their marker.
     pub(crate) fn new(aborted: &[Aborted], drops_markers: bool) -> Self {
         Self { aborted: AbortedBatches::of(aborted), drops_markers, ..Self::default() }
     }
 
-    /// Takes the next batch of the log. Whether it is a marker that nobody needs.
+    /// Processes the log's next batch. Returns whether it is a transaction marker that is no longer needed.
     pub(super) fn observe(&mut self, batch: &BatchHeader) -> bool {
         if !batch.attributes.is_transactional() {
             return false;

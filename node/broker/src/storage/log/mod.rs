@@ -1,28 +1,34 @@
-//! The partition log: Kafka's own. A directory per partition, segments of record batches stored as the client
-//! sent them, a sparse index beside each segment.
+//! The partition log, modelled on Kafka's: a directory for each partition, segments that store record batches
+//! as the client sent them, and a sparse index next to each segment.
 //!
-//! What it is not: it knows no high watermark, no producers and no replicas, and takes no decisions. The replica
-//! (`highwater_core::replica`) decides, and the shell calls this under the cell's lock.
+//! The log knows nothing about the high watermark, producers or replicas, and makes no decisions. The replica
+//! (`highwater_core::replica`) decides, and the shell calls the log under the cell's lock.
 //!
-//! | to do | call |
+//! | task | call |
 //! | --- | --- |
-//! | open or make | [`DataDir::open_log`] |
-//! | write | [`Log::append`] or [`Log::append_together`], and [`Log::complete`] if it answered `Pending` |
+//! | open or create | [`DataDir::open_log`] |
+//! | write | [`Log::append`] or [`Log::append_together`], and [`Log::complete_append`] if the result was `Pending` |
 //! | read | [`Log::read`], [`Log::batches_from`], [`Log::offset_for_timestamp`], [`Log::max_timestamp_offset`] |
-//! | make durable | [`Log::flush_job`] under the lock, [`FlushJob::run`] outside, [`Log::flushed`] under the lock |
-//! | cut | [`Log::truncate_to`], [`Log::advance_log_start`], [`Log::retention_cut`] |
-//! | check what is to be sent | [`ReadPlan::check`] without the lock, [`Log::examine`] under it if that finds damage |
-//! | read again what is finished | [`Log::scrub`], [`Scrub::step`] outside the lock |
-//! | compact | [`Log::plan_cleaning`], [`Cleaning::step`] outside the lock, [`Log::swap_cleaned`] |
+//! | make durable | [`Log::flush_job`] under the lock, [`FlushJob::run`] without it, [`Log::complete_flush`] under the lock |
+//! | remove records | [`Log::truncate_to`], [`Log::advance_log_start`], [`Log::retention_log_start`] |
+//! | verify before sending | [`ReadPlan::check`] without the lock, [`Log::confirm_damage`] under it if the check fails |
+//! | scrub sealed segments | [`Log::scrub`], [`Scrub::step`] without the lock |
+//! | compact | [`Log::plan_cleaning`], [`CleaningPass::step`] without the lock, [`Log::swap_cleaned`] |
 //!
-//! Files: [`append`], [`segment`], [`blocks`] and [`index`] (one segment), [`scan`] (walking batches), [`recovery`] (opening),
-//! [`flush`], [`cleaner`] and [`newest_keys`] (compaction), [`checkpoint`] (recovery points), [`log_ends`], [`data_dir`] (the directory
-//! of all logs), [`owner`] (whose it is), [`removal`] (logs that go), [`file`] (descriptors), [`trust`] and [`damage`]
-//! (what is checked before it is read, and what is done about damage), [`aborted`] and [`markers`] (transactions), [`tier`] (uploads),
-//! [`snapshots`] (producers before a cut).
+//! Submodules:
 //!
-//! **Invariant.** After a write or sync error nothing is appended any more ([`LogError::Poisoned`]), and nothing
-//! below the recovery point is ever cut away because it does not parse (ST-01, ST-05, ST-06).
+//! - One segment: [`append`], [`segment`], [`blocks`], [`index`], [`scan`] (iterating over batches) and
+//!   [`file`] (descriptors).
+//! - Durability: [`flush`], [`checkpoint`] (recovery points), [`log_ends`] and [`recovery`] (opening a log).
+//! - Compaction: [`cleaner`] and [`offset_map`].
+//! - The data directory: [`data_dir`], [`owner`] (`meta.properties`) and [`removal`] (deleted and damaged
+//!   logs).
+//! - Integrity: [`trust`] (verification before a read) and [`damage`] (handling of corrupt ranges).
+//! - Transactions and producers: [`aborted`], [`markers`] and [`snapshots`] (producer state before an offset).
+//! - Tiered storage: [`tier`] (uploads).
+//!
+//! **Invariant.** After a write or sync error, the log accepts no more appends ([`LogError::Poisoned`]). Data
+//! below the recovery point is never truncated just because it does not parse (ST-01, ST-05, ST-06).
 
 mod aborted;
 mod append;
@@ -69,7 +75,7 @@ pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushNote, FlushScope, StartNote, SyncTarget};
 pub(crate) use markers::CleanedTransactions;
-// The command line is no part of a simulated node.
+// This export is for the command line, which is not part of a simulated node.
 pub use index::{FoundIndex, IndexFile};
 
 pub(crate) use identity::parse_topic_id;
@@ -96,7 +102,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// One partition's log.
+/// The on-disk log of one partition.
 #[derive(Debug)]
 pub struct Log {
     tp: TopicPartition,
@@ -104,29 +110,30 @@ pub struct Log {
     context: LogContext,
     points: Arc<RecoveryPoints>,
     config: LogConfig,
-    /// In the order of offsets; the last one is active. Never empty.
+    /// The segments in offset order. The last one is the active segment. Never empty.
     segments: Vec<Segment>,
     log_start: Offset,
-    /// Up to here of each key only the newest record is left.
+    /// The offset below which the log is compacted, so that only the newest record of each key remains.
     cleaned: Offset,
-    /// The epoch of the last batch.
+    /// The leader epoch of the last batch.
     epoch: LeaderEpoch,
     flush: flush::FlushState,
     recent: VecDeque<Located>,
     pending: Option<PendingAppend>,
     poisoned: Option<String>,
-    /// What poisoned it was a full disk.
+    /// Whether the error that poisoned the log was a full disk.
     lacked_room: bool,
-    /// The topic was deleted: syncs that are still under way may find nothing, and nobody waits for them.
+    /// Whether the log was deleted or retired. In-flight syncs may then find their files missing, and their
+    /// results are ignored.
     is_deleted: bool,
-    /// Removed segments whose files wait for `file.delete.delay.ms`.
+    /// The segments that were removed from the log, and whose files are deleted after `file.delete.delay.ms`.
     doomed: VecDeque<Doomed>,
     generation: u64,
-    /// How often compaction has replaced segments in this process.
+    /// The number of times that compaction has replaced segments since the log was opened.
     swaps: u64,
 }
 
-/// A segment that is no longer part of the log.
+/// A segment that is no longer part of the log, and the time at which its files may be deleted.
 #[derive(Debug)]
 struct Doomed {
     segment: Segment,
@@ -134,68 +141,69 @@ struct Doomed {
 }
 
 impl Log {
-    /// The topic id and partition.
+    /// Returns the topic id and partition of this log.
     pub(crate) const fn topic_partition(&self) -> TopicPartition {
         self.tp
     }
 
-    /// The log's directory.
+    /// Returns the log's directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The settings in force.
+    /// Returns the log's current settings.
     pub const fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// Puts other settings in force, from the next append on.
+    /// Replaces the log's settings. The new settings apply from the next append.
     pub fn reconfigure(&mut self, config: LogConfig) {
         self.config = config;
     }
 
-    /// The first offset on this disk that may be read. A tiered log has earlier ones in the object store.
+    /// Returns the first offset that can be read from the local disk. A tiered log may have earlier offsets in
+    /// the object store.
     pub const fn log_start(&self) -> Offset {
         self.log_start
     }
 
-    /// The offset that the next record gets.
+    /// Returns the log end offset, which is the offset of the next record to be appended.
     pub fn end(&self) -> Offset {
         self.active().end
     }
 
-    /// The leader epoch of the last batch ever appended, or [`LeaderEpoch::NONE`].
+    /// Returns the leader epoch of the last appended batch, or [`LeaderEpoch::NONE`].
     pub const fn epoch_last(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// The bytes of all batches on disk.
+    /// Returns the total size of the log's segment files in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|s| s.size).sum()
     }
 
-    /// The segments' figures, oldest first.
+    /// Returns the stats of each segment, oldest first.
     pub fn segments(&self) -> impl DoubleEndedIterator<Item = SegmentStats> + ExactSizeIterator + '_ {
         let active = self.segments.len() - 1;
         self.segments.iter().enumerate().map(move |(i, s)| s.stats(i == active))
     }
 
-    /// Why the log refuses to be written, if it does.
+    /// Returns the reason why the log rejects writes, or `None` if it is writable.
     pub fn poisoned(&self) -> Option<&str> {
         self.poisoned.as_deref()
     }
 
-    /// Whether it has failed because the disk was full, so that it can be opened again when there is room.
+    /// Returns whether the log failed because the disk was full. Such a log can be reopened once space is free.
     pub(crate) const fn lacked_room(&self) -> bool {
         self.lacked_room
     }
 
-    /// Whether it was deleted, and only those who read it already still do.
+    /// Returns whether the log was deleted or retired. Only reads that had already started continue.
     pub(crate) const fn is_deleted(&self) -> bool {
         self.is_deleted
     }
 
-    /// The append whose outcome the disk still owes.
+    /// Returns the id of the append that the disk has not completed yet, if any.
     pub const fn pending(&self) -> Option<OpId> {
         match self.pending {
             Some(PendingAppend { id, .. }) => Some(id),
@@ -203,7 +211,7 @@ impl Log {
         }
     }
 
-    /// The end of everything whose append is known to have succeeded.
+    /// Returns the end offset of all appends that are known to have succeeded, which excludes a pending append.
     pub fn settled_end(&self) -> Offset {
         self.pending.map_or_else(|| self.end(), |pending| pending.appended.base_offset)
     }
@@ -216,8 +224,8 @@ impl Log {
         self.segments.last_mut().expect("a log has at least one segment")
     }
 
-    /// Finishes the active segment, if it has batches, and begins another: retention and cleaning touch finished
-    /// ones only.
+    /// Seals the active segment and starts a new one, unless the active segment is empty. Retention and
+    /// compaction process only sealed segments.
     pub fn roll(&mut self, now: Timestamp) -> Result<(), LogError> {
         self.check_writable()?;
         if self.active().size == 0 {
@@ -226,7 +234,7 @@ impl Log {
         self.roll_to(self.end(), now)
     }
 
-    /// Begins a segment at `base`, which is the log end or beyond.
+    /// Starts a new active segment at `base`, which must be at or after the log end offset.
     fn roll_to(&mut self, base: Offset, now: Timestamp) -> Result<(), LogError> {
         let rolled = self.roll_files(base, now);
         self.poison_on_error(rolled)
@@ -241,11 +249,11 @@ impl Log {
         self.add_segment(base, now)
     }
 
-    /// Removes the files of the segments from the `keep`th on, newest first, so that what a crash leaves is a prefix.
-    /// The segments stay in the list: it is never empty, whatever the disk says.
+    /// Deletes the files of the segments from `first_index` on, newest first, so that a crash leaves a prefix
+    /// of the log. The segments stay in `segments`, so that the list is never empty even after a disk error.
     fn remove_segments(&mut self, keep: usize) -> Result<(), LogError> {
         for at in (keep..self.segments.len()).rev() {
-            // Whoever reads it holds its file open; the name may be given again at once.
+            // Keep the file open for current readers, because its name may be reused immediately.
             let _ = self.segments[at].file.pin();
             let paths = self.segments[at].removal(&self.dir);
             self.remove_paths(&paths)?;
@@ -253,13 +261,15 @@ impl Log {
         Ok(())
     }
 
-    /// The segments from the `keep`th on give way to an empty one.
+    /// Deletes the segments from `first_index` on, and replaces them with one empty segment that starts at
+    /// `base`.
     fn replace_segments(&mut self, keep: usize, base: Offset, now: Timestamp) -> Result<(), LogError> {
         self.remove_segments(keep)?;
         self.put_in_place(keep, base, now)
     }
 
-    /// An empty segment takes the place of those from the `keep`th on, whose files are removed.
+    /// Replaces the segments from `first_index` on, whose files are already deleted, with one empty segment
+    /// that starts at `base`.
     fn put_in_place(&mut self, keep: usize, base: Offset, now: Timestamp) -> Result<(), LogError> {
         let end = self.segments.len();
         self.add_segment(base, now)?;
@@ -300,7 +310,8 @@ impl Log {
         }
     }
 
-    /// Synchronously: the next call must find the log poisoned (ST-05).
+    /// Poisons the log if `result` is an error, and returns `result`. This happens synchronously, because the
+    /// next call must find the log poisoned (ST-05).
     fn poison_on_error<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
         if let Err(error) = &result
             && self.poisoned.is_none()
@@ -311,9 +322,11 @@ impl Log {
         result
     }
 
-    /// Cuts the log so that it ends at `offset`, or at the beginning of the batch that holds it. Answers the new
-    /// end, and returns once the cut is on the device: records that were cut must not come back behind new ones.
-    /// Cutting below the recovery point first lowers the point.
+    /// Truncates the log so that it ends at `offset`, or at the start of the batch that contains `offset`.
+    /// Returns the new log end offset.
+    ///
+    /// The truncation is durable on return, so that truncated records cannot reappear after new ones. A
+    /// truncation below the recovery point first lowers that point.
     pub fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<Offset, LogError> {
         self.check_writable()?;
         assert!(self.pending.is_none(), "the shell queues while an append is pending");
@@ -332,7 +345,7 @@ impl Log {
             Some(batch) => offset.min(batch.header.base_offset),
             None => offset,
         };
-        // Recovery relies on a batch, or a segment's beginning, at the recovery point.
+        // Recovery relies on the recovery point being at a batch boundary or at the start of a segment.
         self.points.lower(self.tp, end.min(self.segments[holder].base), end)?;
         self.points.ends.lower(self.tp, end);
         self.flush.truncated(end, self.segments[holder].base);
@@ -341,7 +354,7 @@ impl Log {
         self.segments.truncate(holder + 1);
         let segment = self.active_mut();
         if end < segment.base {
-            // The whole log is cut away (a replica that starts over below its first segment).
+            // The entire log is truncated: the replica restarts below its first segment.
             self.replace_segments(0, end, now)?;
         } else {
             let position = located.map_or(segment.size, |batch| batch.position);
@@ -358,13 +371,15 @@ impl Log {
         Ok(())
     }
 
-    /// The epoch of the last batch, looked for from the end.
+    /// Returns the leader epoch of the last batch in the newest non-empty segment, or `LeaderEpoch::NONE` if
+    /// the log is empty.
     fn last_epoch(&self) -> Result<LeaderEpoch, LogError> {
         let newest = self.segments.iter().rev().find(|s| s.size > 0);
         Ok(newest.map_or(LeaderEpoch::NONE, |segment| segment.index.epoch()))
     }
 
-    /// Empties the log and lets it go on at `offset`: a follower whose leader's log starts beyond its own end.
+    /// Deletes all records and restarts the log at `offset`. A follower does this when the leader's log starts
+    /// after the follower's log ends.
     pub fn reset_to(&mut self, offset: Offset, now: Timestamp) -> Result<(), LogError> {
         self.check_writable()?;
         let reset = self.reset_files(offset, now);
@@ -377,7 +392,7 @@ impl Log {
         self.points.ends.forget(self.tp);
         self.recent.clear();
         self.remove_segments(0)?;
-        // The old names must be gone for good before the recovery point says that the log begins here.
+        // The removal of the old files must be durable before the recovery point records the new log start.
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))?;
         let place = RecoveryPlace { segment: offset, position: 0 };
         let point = RecoveryPoint { log_start: offset, flushed: offset, place, cleaned: offset };
@@ -391,9 +406,9 @@ impl Log {
         Ok(())
     }
 
-    /// Moves the log start up (DeleteRecords, retention) and takes the segments below it out of the log. Their
-    /// files go later, see [`Log::remove_doomed`]. Never moves down. The new start outlives a crash once
-    /// [`RecoveryPoints::write`] has returned.
+    /// Advances the log start offset (for DeleteRecords or retention), and removes the segments below it from
+    /// the log. Never lowers the offset. [`Log::delete_due_segments`] deletes the files later. The new start
+    /// survives a crash once [`RecoveryPoints::write`] has returned.
     pub fn advance_log_start(&mut self, to: Offset, now: Timestamp) -> Result<(), LogError> {
         if to > self.end() {
             return Err(LogError::OutOfRange { offset: to, start: self.log_start, end: self.end() });
@@ -414,31 +429,33 @@ impl Log {
         Ok(())
     }
 
-    /// Whether segments have left the log whose files are still there.
+    /// Returns whether any segments were removed from the log but still have files on disk.
     pub(crate) fn has_doomed(&self) -> bool {
         !self.doomed.is_empty()
     }
 
-    /// Removes the files of segments that left the log long enough ago, oldest first. Answers when to call again.
+    /// Deletes the files of removed segments whose delay has expired, oldest first. Returns the time at which
+    /// the next segment is due, or `None` if none remains.
     ///
-    /// The recovery points must have been written since: else a crash could bring back some of the segments
-    /// without those between them.
+    /// The caller must have written the recovery points since the segments were removed. Otherwise a crash
+    /// could restore some of the segments without those between them.
     pub fn remove_doomed(&mut self, now: Timestamp) -> Result<Option<Timestamp>, LogError> {
-        // A clock that was ahead when they left must not keep the files for that long.
+        // If the clock was ahead when the segments were removed, do not retain the files for that extra time.
         let latest = Timestamp(now.0.saturating_add(self.config.file_delete_delay_ms));
         self.doomed.iter_mut().for_each(|doomed| doomed.due = doomed.due.min(latest));
         while let Some(doomed) = self.doomed.front() {
             if doomed.due > now {
                 return Ok(Some(doomed.due));
             }
-            let doomed = self.doomed.pop_front().expect("the front was there");
+            let doomed = self.doomed.pop_front().expect("the queue is not empty");
             self.remove_files(&doomed.segment)?;
         }
         Ok(None)
     }
 
-    /// How far retention lets the log start move; `None` if everything may stay. Only offsets below `bound` (the
-    /// high watermark) may go. Pass the answer to [`Log::advance_log_start`].
+    /// Returns the offset to which retention may advance the log start, or `None` if nothing has to be deleted.
+    /// Only offsets below `bound` (the high watermark) may be deleted. Pass the result to
+    /// [`Log::advance_log_start`].
     pub fn retention_cut(&self, bound: Offset, now: Timestamp) -> Option<Offset> {
         let segments = self.summaries();
         let LogConfig { is_delete_policy, retention_ms, retention_bytes, .. } = self.config;
@@ -447,7 +464,7 @@ impl Log {
         Some(retention.log_start).filter(|cut| *cut > self.log_start)
     }
 
-    /// The segments as retention sees them.
+    /// Returns the summary of each segment that the retention policy needs.
     fn summaries(&self) -> Vec<SegmentSummary> {
         let summary = |segment: SegmentStats| SegmentSummary {
             base_offset: segment.base,
@@ -458,7 +475,7 @@ impl Log {
         self.segments().map(summary).collect()
     }
 
-    /// Takes note of log start and flushed end for the next write of the recovery points.
+    /// Updates this log's recovery point in memory. The next write of the recovery points persists it.
     fn note_point(&self) {
         self.points.note(self.tp, self.recovery_point());
     }

@@ -1,17 +1,18 @@
-//! The newest offset of each key that a cleaning has seen. Like Kafka's offset map it keeps 24 bytes a key, of which 16
-//! stand for the key; unlike it, keys that a client has chosen to collide cost no more than others.
+//! The offset map of a compaction pass: the newest offset of each key. Like Kafka's offset map, it uses 24
+//! bytes per key, 16 of them for the key's hash. Unlike in Kafka's, keys that a client has chosen to collide
+//! cost no more than others.
 //!
-//! Keys are only added while the log is read, and only looked for after that. So they are gathered as they come, sorted
-//! when the room for them is used up, and of each only the newest stays.
+//! Keys are added while the log is read, and looked up only afterwards. The map therefore appends entries
+//! unsorted, and when it is full, sorts them and retains only the newest entry of each key.
 
 use highwater_core::ids::Offset;
 use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hasher};
 
-/// The memory that a key takes.
+/// The bytes of memory that one key occupies in the offset map.
 pub(crate) const KEY_BYTES: usize = size_of::<Entry>();
 
-/// Two keys that share these bits would be taken for one, as in Kafka.
+/// The 128-bit hash of a record key. Two keys with the same hash are treated as one, as in Kafka.
 type Hash = [u64; 2];
 
 #[derive(Clone, Copy, Debug)]
@@ -20,13 +21,13 @@ struct Entry {
     offset: Offset,
 }
 
-/// See the [module](self).
+/// A map from each record key to its newest offset, for compaction. See the [module](self).
 #[derive(Debug)]
 pub(super) struct NewestKeys {
     entries: Vec<Entry>,
-    /// How many different keys there may be.
+    /// The maximum number of distinct keys in the map.
     keys_max: usize,
-    /// Whether the entries are sorted, with one for each key.
+    /// Whether the entries are sorted and deduplicated, with one entry for each key.
     is_settled: bool,
 }
 
@@ -35,9 +36,11 @@ impl NewestKeys {
         Self { entries: Vec::new(), keys_max, is_settled: true }
     }
 
-    /// Takes keys with their offsets, all or, if there is no room for them, none. The first are always taken.
+    /// Adds all of `keys` with their offsets, or adds none and returns `false` if they do not fit. An empty map
+    /// accepts any number of keys.
     pub(super) fn add<'a>(&mut self, keys: impl ExactSizeIterator<Item = (&'a [u8], Offset)>) -> bool {
-        // A ninth more is gathered than may stay: so much has to be new before it is worth to sort again.
+        // Allow a ninth more entries than `keys_max`, so that enough new entries accumulate to justify another
+        // sort.
         if self.entries.len() + keys.len() > self.keys_max + self.keys_max / 9 {
             self.settle();
             if !self.entries.is_empty() && self.entries.len() + keys.len() > self.keys_max {
@@ -50,7 +53,8 @@ impl NewestKeys {
         true
     }
 
-    /// Grows by doubling, but not beyond what may be used.
+    /// Ensures capacity for `additional` more entries. The capacity doubles, but exceeds the map's limit only
+    /// as far as needed.
     fn make_room(&mut self, more: usize) {
         let needed = self.entries.len() + more;
         if needed > self.entries.capacity() {
@@ -59,7 +63,8 @@ impl NewestKeys {
         }
     }
 
-    /// Leaves of each key the newest offset. To be called before [`NewestKeys::offset`].
+    /// Sorts the entries and retains only the newest offset of each key. Must be called before
+    /// [`OffsetMap::offset`].
     pub(super) fn settle(&mut self) {
         if !std::mem::replace(&mut self.is_settled, true) {
             self.entries.sort_unstable_by_key(|entry| (entry.key, Reverse(entry.offset)));
@@ -67,9 +72,9 @@ impl NewestKeys {
         }
     }
 
-    /// The newest offset of a key.
+    /// Returns the newest offset of `key`, or `None` if the key is not in the map.
     pub(super) fn offset(&self, key: &[u8]) -> Option<Offset> {
-        assert!(self.is_settled, "keys are looked for once all are known");
+        assert!(self.is_settled, "the map must be sorted before a lookup");
         let key = hash(key);
         let found = self.entries.binary_search_by_key(&key, |entry| entry.key).ok()?;
         Some(self.entries[found].offset)

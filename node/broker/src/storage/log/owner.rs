@@ -1,4 +1,5 @@
-//! Whose a data directory is: `meta.properties`, which makes an empty directory ours and is checked at each start.
+//! The `meta.properties` file, which records the node and cluster that own a data directory. Formatting writes
+//! the file, and every start checks it.
 
 use super::checkpoint::RecoveryPoints;
 use super::data_dir::{DataDirConfig, DataDirError, FORMAT_VERSION, LOCK_FILE, io_error};
@@ -10,13 +11,15 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// In the form of Kafka's file of this name.
+/// The name of the file that records the data directory's owner. It has the same format as Kafka's file of this
+/// name.
 const PROPERTIES_FILE: &str = "meta.properties";
 const PROPERTIES_BYTES_MAX: u64 = 64 * 1024;
 
-/// The controllers that a directory was made with.
+/// The `meta.properties` key that stores the initial controllers with which the directory was created.
 const INITIAL_CONTROLLERS: &str = "highwater.initial.controllers";
 
+/// The unvalidated values in a `meta.properties` file. A missing key is `None`.
 #[derive(Debug)]
 pub(super) struct Properties {
     format: Option<String>,
@@ -26,17 +29,18 @@ pub(super) struct Properties {
     initial_controllers: Option<String>,
 }
 
-/// Whose a directory is, as it says itself.
+/// The node, cluster and directory ids that a data directory's `meta.properties` contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundOwner {
     pub node_id: Option<BrokerId>,
-    /// The cluster, if it has one yet.
+    /// The cluster id, or `None` if the node has not joined a cluster yet.
     pub cluster_id: Option<String>,
-    /// Its own id, in text.
+    /// The directory id, as text.
     pub directory_id: Option<String>,
 }
 
-/// Whose a directory is; `None` if it is nobody's yet. Changes nothing.
+/// Reads the owner of a data directory from `meta.properties`, without modifying anything. Returns `None` if
+/// the directory is not formatted.
 pub fn read_owner(disk: &dyn Disk, dir: &Path) -> Result<Option<FoundOwner>, DataDirError> {
     let found = read_properties(disk, dir)?;
     Ok(found.map(|found| FoundOwner {
@@ -46,7 +50,8 @@ pub fn read_owner(disk: &dyn Disk, dir: &Path) -> Result<Option<FoundOwner>, Dat
     }))
 }
 
-/// Whose directory it is.
+/// The validated cluster id, directory id and initial controllers of a data directory, as stored in
+/// `meta.properties`.
 pub(super) struct Owner {
     pub(super) cluster_id: Option<String>,
     pub(super) directory_id: DirectoryId,
@@ -90,7 +95,9 @@ pub(super) fn read_properties(disk: &dyn Disk, dir: &Path) -> Result<Option<Prop
 }
 
 impl Properties {
-    /// Answers whose it is. A directory of the releases before clusters gets its id now.
+    /// Validates `meta.properties` against the configuration, and returns the directory's owner. Rewrites the
+    /// file to add a configured cluster id, or the directory id that directories from the single-node releases
+    /// lack.
     pub(super) fn check(
         self,
         disk: &dyn Disk,
@@ -138,12 +145,13 @@ impl Properties {
     }
 }
 
-/// Makes an empty directory ours. `meta.properties` comes last: without it a crash meanwhile is a fresh start.
+/// Formats an empty data directory. `meta.properties` is written last, so that after a crash the next start
+/// formats the directory again.
 pub(super) fn format(disk: &Arc<dyn Disk>, config: &DataDirConfig) -> Result<Owner, DataDirError> {
     let dir = &config.path;
     let entries = disk.list(dir).map_err(io_error("read the data directory", dir))?;
     let is_ours = |name: &str| {
-        // `lost+found` is what a fresh file system's root has.
+        // The root of a new file system contains `lost+found`.
         name == LOCK_FILE
             || name == "lost+found"
             || name.starts_with(RECOVERY_POINTS_FILE)

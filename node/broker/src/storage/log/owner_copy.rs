@@ -1,8 +1,8 @@
-//! A copy of `meta.properties` with a checksum. The file itself has none, because it has Kafka's form, and with a flipped bit
-//! it would name another directory or cluster.
+//! A checksummed backup copy of `meta.properties`. The original has no checksum, because it uses Kafka's
+//! format, so a flipped bit could make it name another directory or cluster.
 //!
-//! The copy mends only what looks like damage. Whatever else differs was written by an operator or by another release, and
-//! counts.
+//! The copy is used only to repair differences that look like damage. Any other difference is assumed to come
+//! from an operator or another release, and the original wins.
 
 use super::data_dir::{DataDirError, io_error};
 use super::error::is_loss;
@@ -14,14 +14,16 @@ const PROPERTIES_FILE: &str = "meta.properties";
 const COPY_FILE: &str = "meta.properties.copy";
 const BYTES_MAX: u64 = 128 * 1024;
 
-/// The text of the copy, if there is one and it is whole.
+/// Returns the text stored in the backup copy of `meta.properties`, or `None` if the copy is missing or
+/// damaged.
 pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
     let bytes = read_all(disk, &dir.join(COPY_FILE), BYTES_MAX).ok()?;
     let (checksum, text) = bytes.split_first_chunk()?;
     (!text.is_empty() && crc32c(text) == u32::from_be_bytes(*checksum)).then(|| text.to_vec())
 }
 
-/// Makes the copy say what the file says. It is not synced: the next start makes a torn copy anew.
+/// Updates the backup copy to match `meta.properties`. The copy is not synced, because the next start rewrites
+/// a torn copy.
 pub(super) fn renew(disk: &dyn Disk, dir: &Path) {
     let Ok(text) = read_all(disk, &dir.join(PROPERTIES_FILE), BYTES_MAX) else { return };
     if read(disk, dir).as_ref() == Some(&text) {
@@ -30,11 +32,12 @@ pub(super) fn renew(disk: &dyn Disk, dir: &Path) {
     let bytes = [&crc32c(&text).to_be_bytes()[..], &text].concat();
     let path = dir.join(COPY_FILE);
     if let Err(error) = disk.open(&path, OpenMode::CreateEmpty).and_then(|file| file.write_now(0, &bytes)) {
-        tracing::warn!(file = %path.display(), %error, "no copy of {PROPERTIES_FILE} is kept; the next start tries again");
+        tracing::warn!(file = %path.display(), %error, "failed to write the copy of {PROPERTIES_FILE}; the next start will retry");
     }
 }
 
-/// Puts the file back if it is gone, cut off inside a line, or has one flipped bit.
+/// Restores `meta.properties` from the backup copy if it is missing, is truncated in the middle of a line, or
+/// has one flipped bit.
 pub(super) fn restore(disk: &dyn Disk, dir: &Path) -> Result<(), DataDirError> {
     let Some(copy) = read(disk, dir) else { return Ok(()) };
     let path = dir.join(PROPERTIES_FILE);
@@ -43,7 +46,7 @@ pub(super) fn restore(disk: &dyn Disk, dir: &Path) -> Result<(), DataDirError> {
         Err(error) if is_loss(&error) => Vec::new(),
         Err(error) => return Err(io_error("read", &path)(error)),
     };
-    // Whole lines that are missing at the end may be an edit.
+    // Complete lines that are missing at the end may be a deliberate edit.
     let is_cut = found.len() < copy.len() && copy.starts_with(&found) && !found.ends_with(b"\n");
     let flipped_bits: u32 = found.iter().zip(&copy).map(|(found, copy)| (found ^ copy).count_ones()).sum();
     let is_flipped = found.len() == copy.len() && flipped_bits == 1;

@@ -1,4 +1,4 @@
-//! Reading: which bytes of which files answer a fetch.
+//! The read path of a log: determines the byte ranges of the segment files that a fetch returns.
 
 use super::Log;
 use super::error::LogError;
@@ -12,47 +12,52 @@ use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 use std::io;
 
-/// Which bytes answer a fetch.
+/// The byte ranges of segment files that a fetch returns. Creating a plan does not read the records.
 #[derive(Clone, Debug, Default)]
 pub struct ReadPlan {
-    /// Whole batches, the first of which holds the offset asked for; cut at the size asked for, as in Kafka
-    /// maybe inside the last batch, but at a batch boundary near it where the index knows one: what is cut off a
-    /// batch would be sent again.
+    /// The file regions to send, starting with the batch that contains the requested offset. As in Kafka, the
+    /// size limit may end them inside the last batch. If the index has a batch boundary near the limit they end
+    /// there instead, because a partial batch would have to be sent again.
     pub regions: Vec<FileRegion>,
     /// The sum of the regions' lengths.
     pub bytes: usize,
-    /// What was there to be sent within the size asked for, with what was cut off.
+    /// The number of bytes that were available within the size limit, including those trimmed to end at a batch
+    /// boundary.
     pub bytes_there: usize,
-    /// The base offset of the first batch, if there is one.
+    /// The base offset of the first batch, or `None` if the plan is empty.
     pub first_offset: Option<Offset>,
-    /// How often the files of the regions had been cut when the plan was made.
+    /// The sum of the truncation counts of the regions' files when the plan was created.
     cuts: u64,
 }
 
 impl ReadPlan {
-    /// Whether the log was cut since: other batches may lie in the regions now. Ask after reading.
+    /// Returns whether a file of this plan was truncated since the plan was created, so that its regions may
+    /// now contain other batches. Call this after reading the regions.
     pub fn is_void(&self) -> bool {
         let cuts: u64 = self.regions.iter().map(|region| region.file.cuts()).sum();
         !guard!(ReadPlanNotCut, cuts == self.cuts)
     }
 
-    /// Checks those batches that this process has neither written nor checked yet. May take as long as a disk takes.
+    /// Verifies the plan's batches that this process has neither written nor verified before. May block on disk
+    /// I/O.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] if something there is not what was written: the log is to [examine](Log::examine) it.
+    /// [`LogError::Corrupt`] if the data differs from what was written. The caller should pass the corruption
+    /// to [`Log::confirm_damage`].
     pub fn check(&self) -> Result<(), LogError> {
         self.regions.iter().try_for_each(FileRegion::check)
     }
 
-    /// Whether [`ReadPlan::check`] would have nothing to do.
+    /// Returns whether all regions are already verified and undamaged, so that [`ReadPlan::check`] needs no
+    /// I/O.
     pub(crate) fn is_checked(&self) -> bool {
         self.regions.iter().all(FileRegion::is_checked)
     }
 
-    /// The bytes of all regions, which may take as long as a disk takes.
+    /// Reads all regions into one buffer. May block on disk I/O.
     ///
     /// # Errors
-    /// A segment cannot be read.
+    /// Fails if a segment file cannot be read.
     pub fn read(&self) -> io::Result<Bytes> {
         let mut bytes = BytesMut::zeroed(self.bytes);
         let mut filled = 0;
@@ -64,23 +69,24 @@ impl ReadPlan {
     }
 }
 
-/// Where a timestamp was found.
+/// The record that a search by timestamp found: its offset, timestamp and leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
     /// The record's offset.
     pub offset: Offset,
     pub timestamp: Timestamp,
-    /// The epoch of its batch.
+    /// The leader epoch of the record's batch.
     pub epoch: LeaderEpoch,
 }
 
 impl Log {
-    /// Plans to read from the batch that holds `from` up to the batch boundary at or before `until` (exclusive;
-    /// the high watermark, or what the reader may see), at most `bytes_max` bytes. With `is_first_whole` the first
-    /// batch is given whole even if it is larger (KIP-74).
+    /// Plans a read of at most `bytes_max` bytes, from the batch that contains `from` to the batch boundary at
+    /// or before `until`. `until` is exclusive, and is the high watermark or another limit on what the reader
+    /// may see. With `min_one_batch`, the plan includes the entire first batch even if it exceeds `bytes_max`
+    /// (KIP-74).
     ///
-    /// Nothing is read but index entries and headers. Offsets outside the log are refused; an offset at or beyond
-    /// `until` gives an empty plan.
+    /// Reads only index entries and batch headers. Fails if `from` is outside the log, and returns an empty
+    /// plan if `from` is at or after `until`.
     pub fn read(
         &self,
         from: Offset,
@@ -93,7 +99,7 @@ impl Log {
             return Err(LogError::OutOfRange { offset: from, start, end });
         }
         let until = until.min(end);
-        // Whoever asks for no bytes at all still gets the one batch (KIP-74).
+        // Even a request for zero bytes gets the first batch (KIP-74).
         let bytes_max = if is_first_whole { bytes_max.max(1) } else { bytes_max };
         let mut plan = ReadPlan::default();
         if from >= until {
@@ -117,7 +123,7 @@ impl Log {
                         continue;
                     }
                     Some(_) => break,
-                    // Compaction left nothing from here to the segment's end.
+                    // Compaction removed everything from this offset to the segment's end.
                     None => continue,
                 },
             };
@@ -129,7 +135,8 @@ impl Log {
         Ok(plan)
     }
 
-    /// Adds a segment's bytes from a batch boundary on, as far as `until` and the limit allow.
+    /// Adds a region of `segment` to the plan. The region starts at the batch boundary `from`, and ends at the
+    /// offset `until`, the size limit or a damaged range.
     fn extend(
         &self,
         plan: &mut ReadPlan,
@@ -144,7 +151,7 @@ impl Log {
         } else {
             self.place(segment, number, until)?.map_or(segment.size, |batch| batch.position)
         };
-        // What is behind damage is read by itself.
+        // Stop at a damaged range. A separate read returns the data after it.
         let gap = segment.file.trust().holes().into_iter().find(|hole| hole.from >= from);
         let end = gap.map_or(end, |gap| end.min(gap.from));
         let room = bytes_max.saturating_sub(plan.bytes);
@@ -154,7 +161,7 @@ impl Log {
         if room < there && bytes_max >= self.config.cut_bytes_min() {
             let boundary = segment.index.boundary_at_or_below(from + room as u64);
             let whole = usize::try_from(boundary.saturating_sub(from)).unwrap_or(room);
-            // A first batch that is larger than the limit is the caller's to judge.
+            // The caller decides what to do with a first batch that exceeds the limit.
             if whole > 0 || plan.bytes > 0 {
                 len = whole;
             }
@@ -167,7 +174,8 @@ impl Log {
         Ok(())
     }
 
-    /// The first batch of a segment whose last offset is not below `offset`; of the newest batches from memory.
+    /// Returns the first batch in `segment` whose last offset is at least `offset`. Uses the cache of recent
+    /// batches if possible.
     pub(super) fn place(
         &self,
         segment: &Segment,
@@ -184,16 +192,18 @@ impl Log {
         segment.locate(offset)
     }
 
-    /// The headers of all batches from the one that holds `from` to the log end, in order: for rebuilding what
-    /// is derived from the log (epochs, producers).
+    /// Returns an iterator over the headers of all batches, from the one that contains `from` to the log end.
+    /// Used to rebuild state that is derived from the log, such as leader epochs and producer state.
     pub fn batches_from(&self, from: Offset) -> BatchesFrom<'_> {
         let first = self.segments.iter().rposition(|s| s.base <= from).unwrap_or(0);
         BatchesFrom { segments: self.segments[first..].iter(), from, headers: None }
     }
 
-    /// As [`Log::batches_from`], without the batches whose offsets the disk has damaged. Their first reader reports them.
+    /// Like [`Log::batches_from`], but skips batches whose offsets are corrupt on disk. The first reader of
+    /// such a batch reports the damage.
     ///
-    /// Only a batch that does not join its neighbours is read and checked: compaction leaves such gaps, too.
+    /// Only a batch whose offsets are not contiguous with its neighbours is read and verified. Such a gap alone
+    /// proves nothing, because compaction also leaves gaps.
     pub(crate) fn placed_batches_from(
         &self,
         from: Offset,
@@ -219,7 +229,7 @@ impl Log {
         })
     }
 
-    /// What a batch of this log holds. Only a control batch is read for that.
+    /// Returns the kind of content of a batch in this log. Reads the batch only if it is a control batch.
     pub fn content_of(&self, header: &BatchHeader) -> Result<Content, LogError> {
         if !header.attributes.is_control() {
             return Ok(Content::Records);
@@ -228,13 +238,14 @@ impl Log {
         Ok(Content::of(header, &batch.into()))
     }
 
-    /// The header of the batch that ends right before `end`, if there is one.
+    /// Returns the header of the batch whose last offset is `end - 1`, if there is one.
     pub(crate) fn batch_before(&self, end: Offset) -> Result<Option<BatchHeader>, LogError> {
         let Some(batch) = self.batches_from(end.plus(-1)).next() else { return Ok(None) };
         Ok(Some(batch?.header).filter(|header| header.next_offset() == end))
     }
 
-    /// One batch's bytes, checked against nothing: the caller knows what it asks for.
+    /// Reads the bytes of the batch that contains `offset`, or else of the next batch, without verifying them.
+    /// Returns `None` if no such batch exists.
     pub fn read_batch(&self, at: Offset) -> Result<Option<Vec<u8>>, LogError> {
         let first = self.segments.iter().rposition(|s| s.base <= at).unwrap_or(0);
         for segment in &self.segments[first..] {
@@ -246,7 +257,8 @@ impl Log {
     }
 }
 
-/// Lets a first batch that is larger than the limit through whole, if that is wanted.
+/// Extends the plan to the entire first batch, which exceeds the size limit. Returns `false`, and changes
+/// nothing, if `min_one_batch` is not set or the plan is empty.
 fn grow_first(plan: &mut ReadPlan, first_bytes: usize, is_first_whole: bool) -> bool {
     if !is_first_whole {
         return false;
@@ -260,7 +272,7 @@ fn grow_first(plan: &mut ReadPlan, first_bytes: usize, is_first_whole: bool) -> 
     true
 }
 
-/// See [`Log::batches_from`].
+/// An iterator over the batch headers of a log, starting at an offset. See [`Log::batches_from`].
 #[derive(Debug)]
 pub struct BatchesFrom<'a> {
     segments: std::slice::Iter<'a, Segment>,

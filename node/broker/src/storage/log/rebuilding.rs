@@ -1,5 +1,5 @@
-//! Small files that are damaged or gone, and that the rest of the data directory can tell: the recovery points, and the
-//! identities of logs.
+//! Rebuilds small files that are damaged or missing from the rest of the data directory: the recovery points,
+//! and each log's `partition.metadata`.
 
 use super::checkpoint::{RecoveryPlace, RecoveryPoint, RecoveryPoints};
 use super::data_dir::DataDir;
@@ -14,10 +14,12 @@ use highwater_core::sorted::SortedMap;
 use std::io;
 use std::path::Path;
 
-/// How much of its end an identity may lack and still show whose it is: 8 of the id's 22 characters are left, 48 bits.
+/// The maximum number of bytes that may be missing from the end of a `partition.metadata` file that still
+/// identifies its topic. 8 of the id's 22 characters (48 bits) then remain.
 const IDENTITY_CUT_MAX: usize = 15;
 
-/// Writes the recovery points anew from the logs. Everything that reads well is synced, and counts as flushed from then on.
+/// Rebuilds the recovery points file from the logs. All readable data is synced, and counts as flushed from
+/// then on.
 pub(super) fn rebuild_points(
     context: &LogContext,
     data_dir: &Path,
@@ -38,7 +40,8 @@ pub(super) fn rebuild_points(
             if point.flushed == point.log_start {
                 continue;
             }
-            // Opened without a point, its records would go as the leftovers of a deleted topic.
+            // If the log were opened without a recovery point, its records would be deleted as leftovers of a
+            // deleted topic.
             let cause = format!(
                 "{}, and {} has records but no topic id. Copy {METADATA_FILE} there from another replica or partition of \
                  that topic, or move that directory away, which loses its records",
@@ -67,7 +70,8 @@ pub(super) fn rebuild_points(
     Ok(())
 }
 
-/// Syncs a log's segments, and tells where they begin and how far the last one reads well. `None` if it has none.
+/// Syncs the segments in `dir` and derives a recovery point from them: the first base offset, and the end of
+/// the valid batches in the last segment. Returns `None` if there are no segments.
 fn point_of(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, LogError> {
     let disk = &*context.disk;
     let entries = disk.list(dir).map_err(LogError::io("list", dir))?;
@@ -76,7 +80,8 @@ fn point_of(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, L
         .filter_map(|entry| Some((parse_file_name(&entry.name, LOG_EXTENSION)?, entry.len)))
         .collect();
     let Some((&last, &len)) = segments.iter().next_back() else { return Ok(None) };
-    // A compacted segment may wait under another name for those that it replaces, which may be gone already.
+    // A cleaned segment may still have its swap name, although the segments that it replaces are already
+    // deleted.
     let swapped = entries.iter().filter_map(|entry| parse_swap_name(&entry.name)).map(|(base, _)| base);
     let log_start = segments.keys().copied().chain(swapped).fold(last, Offset::min);
     let paths = segments.keys().map(|base| dir.join(file_name(*base, LOG_EXTENSION)));
@@ -92,7 +97,7 @@ fn point_of(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, L
     let mut batches =
         Batches::new(&file, 0, len, last, LeaderEpoch::NONE).map_err(LogError::io("read", &path))?;
     let (mut flushed, mut position) = (last, 0);
-    // Recovery judges whatever ends this walk.
+    // Stop at the first invalid batch or error. Recovery decides later how to handle it.
     while let Ok(Checked::Batch(batch, _)) = batches.next() {
         flushed = batch.header.next_offset();
         position = batch.end();
@@ -102,9 +107,11 @@ fn point_of(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, L
 }
 
 impl DataDir {
-    /// Writes the identity of a log anew if it is damaged. The metadata must say that this replica is here. Whether it did.
+    /// Rewrites a log's `partition.metadata` if it is damaged, and returns whether it did. The cluster metadata
+    /// must assign this replica to this node.
     ///
-    /// The file has no checksum. With a flipped bit it names another topic, and the log would be swept away as a stray one.
+    /// The file has no checksum. With a flipped bit it names another topic, and the log would be deleted as a
+    /// stray.
     pub(crate) fn mend_identity(&self, topic: &str, tp: TopicPartition) -> Result<bool, LogError> {
         let dir = self.path().join(dir_name(topic, tp.partition));
         let path = dir.join(METADATA_FILE);
@@ -121,12 +128,13 @@ impl DataDir {
         };
         if is_damaged {
             write_identity(self.disk(), &dir, &expected).map_err(LogError::io("write", &path))?;
-            tracing::warn!(file = %path.display(), "a log's topic id is damaged or gone, and is written anew. Check the disk");
+            tracing::warn!(file = %path.display(), "a log's topic id was damaged or missing, and has been rewritten. Check the disk");
         }
         Ok(is_damaged)
     }
 
-    /// Whether the records in a directory are this partition's, and no crash explains that nothing says so.
+    /// Returns whether an unreadable `partition.metadata` in `dir` must be damage: the directory has records of
+    /// this partition, and no crash can explain the loss of the file.
     fn has_had_identity(&self, dir: &Path, tp: TopicPartition) -> bool {
         let Some(point) = self.recovery_points().point(tp) else { return false };
         let entries = self.disk().list(dir).unwrap_or_default();
@@ -136,7 +144,8 @@ impl DataDir {
     }
 }
 
-/// Whether a file is the expected one but for one byte, or for its end. The random id of another topic never is.
+/// Returns whether `actual` equals `expected` except for one byte or a short missing suffix. A file with
+/// another topic's random id never matches that closely.
 fn resembles(found: &[u8], expected: &[u8]) -> bool {
     if found.len() == expected.len() {
         return found.iter().zip(expected).filter(|(found, expected)| found != expected).count() <= 1;
@@ -144,7 +153,8 @@ fn resembles(found: &[u8], expected: &[u8]) -> bool {
     expected.starts_with(found) && found.len() + IDENTITY_CUT_MAX >= expected.len()
 }
 
-/// In place, so that a crash meanwhile leaves no less than there was.
+/// Writes and syncs the `partition.metadata` file in `dir`. It overwrites the file in place, so that a crash
+/// cannot make the damage worse.
 fn write_identity(disk: &dyn Disk, dir: &Path, text: &str) -> io::Result<()> {
     let path = dir.join(METADATA_FILE);
     let file = disk.open(&path, OpenMode::Write).or_else(|_| disk.open(&path, OpenMode::CreateEmpty))?;

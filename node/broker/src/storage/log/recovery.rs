@@ -1,19 +1,21 @@
-//! Opening a log: what a crash may have left is cut, what it cannot have left is reported.
+//! Log recovery: opens a log, truncates damage that a crash can explain, and reports all other damage as
+//! corruption.
 //!
-//! Below the recovery point everything is on the device, so whatever is missing or does not parse there is
-//! corruption: the log stays closed and nothing is cut (ST-06). Above it batches are walked one by one, with
-//! header, CRC and continuity of offset and epoch. At the first bad one:
+//! Everything below the recovery point is durable, so missing or unparsable data there is corruption: the log
+//! stays closed and is not truncated (ST-06). Above the point, recovery scans each batch and checks its header,
+//! its CRC, and the continuity of offsets and epochs. The handling of the first invalid batch depends on the
+//! kind of crash:
 //!
-//! - The process died but the machine did not: the page cache was written in order, so only the very last write
-//!   can be torn. A good batch behind a bad one is corruption.
-//! - The machine went down: unsynced blocks reach the device in any order, so a hole is what a power cut leaves.
-//!   The log ends in front of it, and the report says how much was cut.
+//! - Only the process crashed: the page cache was written in order, so only the very last write can be torn. A
+//!   valid batch after an invalid one means corruption.
+//! - The machine crashed: unsynced blocks reach the device in any order, so a power loss can leave a hole. The
+//!   log is truncated at the hole, and the report says how much was removed.
 //!
-//! Only the bytes above the recovery point are read, once. After an end that was not orderly they are also
-//! [written again](super::renewal).
+//! Recovery reads only the bytes above the recovery point, and reads them once. After an unclean shutdown it
+//! also [rewrites them](super::renewal).
 //!
-//! A corrupt log of which there is no other copy can be opened nevertheless, if the caller wants that: then damage is
-//! stepped over, and the report tells which offsets are lost ([`salvage`](super::salvage)).
+//! The caller can choose to open a corrupt log anyway if no other copy exists. Recovery then skips the damaged
+//! ranges, and the report lists the lost offsets ([`salvage`](super::salvage)).
 
 use super::blocks;
 use super::checkpoint::{LastRun, RecoveryPlace, RecoveryPoint, RecoveryPoints};
@@ -39,32 +41,32 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What recovery did to a log.
+/// A summary of the work that recovery did when it opened a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// How many bytes of batches were read and checked.
+    /// The number of bytes of batches that recovery read and verified.
     pub bytes_read: u64,
-    /// How many indexes that were damaged or gone were rebuilt from their segments. One that a small active
-    /// segment never had is none of them.
+    /// The number of damaged or missing indexes that were rebuilt from their segments. A small active segment
+    /// that never had an index file does not count.
     pub indexes_rebuilt: usize,
-    /// The torn tail, if there was one.
+    /// The torn tail that recovery truncated, if any.
     pub cut: Option<CutTail>,
-    /// What is damaged, where the log was to be opened all the same.
+    /// The damaged ranges that recovery skipped. Empty unless the caller chose to open a corrupt log.
     pub lost: Vec<Damage>,
 }
 
-/// A torn tail that was cut away. Nothing in it was ever flushed.
+/// A torn tail that recovery truncated from a log. None of its data was ever flushed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutTail {
-    /// The segment file in which the log ends now.
+    /// The segment file in which the log now ends.
     pub path: PathBuf,
-    /// Where it ends in the file.
+    /// The byte position in that segment file at which the log was truncated.
     pub position: u64,
-    /// Where it ends in the log.
+    /// The log end offset after the truncation.
     pub end: Offset,
-    /// How many bytes went, later segments included.
+    /// The number of bytes removed, including those of later segments.
     pub bytes: u64,
-    /// What was found there.
+    /// The defect that recovery found at the truncation point.
     pub fault: Fault,
 }
 
@@ -79,7 +81,7 @@ impl std::fmt::Display for CutTail {
     }
 }
 
-/// What it takes to open a log.
+/// The inputs for opening and recovering one log. [`LogRecovery::open`] runs the recovery.
 #[derive(Debug)]
 pub(super) struct Opening<'a> {
     pub(super) context: &'a LogContext,
@@ -88,29 +90,31 @@ pub(super) struct Opening<'a> {
     pub(super) config: LogConfig,
     pub(super) points: &'a Arc<RecoveryPoints>,
     pub(super) last_run: &'a LastRun,
-    /// Whether the directory has just been made.
+    /// Whether the log's directory has just been created.
     pub(super) is_new: bool,
-    /// Whether damage is stepped over: there is no other copy of the log.
+    /// Whether recovery skips damaged ranges instead of failing, because no other copy of the log exists.
     pub(super) keeps_damaged: bool,
     pub(super) now: Timestamp,
 }
 
-/// What is known of a segment's index file before it is looked for.
+/// The index bookkeeping for one segment scan: whether the segment should have an index file, and the count of
+/// rebuilt indexes.
 struct IndexDue<'a> {
-    /// The segment is finished: its index was written.
+    /// Whether an index file should exist, which is the case for a sealed segment.
     is_due: bool,
-    /// Counts those that are made anew.
+    /// The counter of rebuilt indexes in the recovery report.
     rebuilt: &'a mut usize,
 }
 
-/// A segment's length, and what comes behind it.
+/// The length of a segment file, the base offset of the next segment, and the total size of all later segments.
 struct Rest {
     len: u64,
     next_base: Option<Offset>,
     later_bytes: u64,
 }
 
-/// Where a walk through a segment's batches ended.
+/// The result of scanning a segment's batches: the position, offset and epoch at which the scan stopped, and
+/// the defect that stopped it, if any.
 pub(super) struct Walk {
     base: Offset,
     index: Index,
@@ -122,7 +126,7 @@ pub(super) struct Walk {
 }
 
 impl Opening<'_> {
-    /// Opens the log, mending what a crash can have left.
+    /// Opens the log, and repairs any damage that a crash can have caused.
     pub(super) fn open(self) -> Result<(Log, RecoveryReport), LogError> {
         let mut files = self.list()?;
         self.finish_swaps(&mut files)?;
@@ -140,14 +144,15 @@ impl Opening<'_> {
         };
         let is_nothing_flushed = point.flushed <= point.log_start;
         let mut segments = match self.open_segments(&files, point, &mut report) {
-            // Names of removed segments came back, those of new ones were lost: nothing of it was ever flushed.
+            // A power loss can restore deleted segments and lose new ones. Nothing in this log was flushed, so
+            // start empty.
             Err(LogError::Corrupt(_)) if is_nothing_flushed && !self.last_run.is_page_cache_kept => {
                 Vec::new()
             }
             segments => segments?,
         };
         if is_nothing_flushed && segments.last().is_none_or(|active| active.end < point.log_start) {
-            // All records had been deleted, and the segment that was to follow was not flushed.
+            // All records had been deleted, and the segment that followed them was not flushed.
             segments.clear();
             self.remove_all(&mut files)?;
         }
@@ -155,20 +160,21 @@ impl Opening<'_> {
             let base = if self.keeps_damaged { point.flushed.max(point.log_start) } else { point.log_start };
             segments.push(self.create_first(base)?);
         }
-        let active = segments.last_mut().expect("one has just been made if there was none");
+        let active = segments.last_mut().expect("a segment was just created if there was none");
         active.load_first_timestamp()?;
         if active.end < point.flushed {
             let cause =
                 format!("the log ends here, but everything up to {} was on the device", point.flushed);
-            // Nothing in the files would tell of the gap once the log has grown again: it stays closed in any case.
+            // Fail even when skipping damage: after the log has grown again, nothing in the files would reveal
+            // the gap.
             return Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)));
         }
         self.check_reached(active)?;
         let end = active.end;
         let epoch = segments.iter().rev().find(|s| s.size > 0).map_or(LeaderEpoch::NONE, |s| s.index.epoch());
         let generation = segments.iter().map(|s| s.index.generation()).max().unwrap_or(0);
-        // Names that a killed process made may never have been synced, however old they are.
-        // Those of a log that never held a record are not synced at an orderly end either.
+        // Directory entries that a killed process created may never have been synced, however old they are.
+        // Those of a log that never had a record are not synced at a clean shutdown either.
         let has_held_records = guard!(LogNamesOnceSynced, end > Offset::ZERO);
         let are_names_synced = known.is_some() && !self.is_new && has_held_records && self.last_run.was_clean;
         let log = Log {
@@ -195,8 +201,9 @@ impl Opening<'_> {
         Ok((log, report))
     }
 
-    /// Checks that the log has what a killed process had [written](super::log_ends) to it. The last copy goes on without
-    /// these records, as it would after a power cut.
+    /// Checks that the log still reaches the end offset that a killed process [recorded](super::log_ends). If
+    /// this is the last copy (`should_skip_damage`), the log continues without the missing records, as after a
+    /// power loss.
     fn check_reached(&self, active: &Segment) -> Result<(), LogError> {
         let Some(reached) = self.points.ends.reached(self.tp).filter(|reached| *reached > active.end) else {
             return Ok(());
@@ -211,7 +218,8 @@ impl Opening<'_> {
         Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)))
     }
 
-    /// The segment files and their lengths. What an unfinished cleaning left goes.
+    /// Returns the length of each segment file by base offset. Also deletes the files of an unfinished
+    /// compaction, and releases leftover preallocated space.
     fn list(&self) -> Result<SortedMap<Offset, u64>, LogError> {
         let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
         let mut files = SortedMap::new();
@@ -219,7 +227,7 @@ impl Opening<'_> {
             let path = || self.dir.join(&entry.name);
             if let Some(base) = parse_file_name(&entry.name, LOG_EXTENSION) {
                 if blocks::is_reserved_beyond(entry, self.config.spare_bytes) {
-                    // Of a process that was killed, or of a release that reserved for everybody.
+                    // The space was left by a killed process, or by a release that preallocated for every log.
                     blocks::give_back_left(&*self.context.disk, &path(), entry.len);
                 }
                 files.insert(base, entry.len);
@@ -230,12 +238,13 @@ impl Opening<'_> {
         Ok(files)
     }
 
-    /// Finishes swaps of cleaned segments: the cleaned file was whole and durable when it got its swap name.
+    /// Completes interrupted swaps of cleaned segments. A cleaned file is complete and durable before it gets
+    /// its `.swap` name.
     fn finish_swaps(&self, files: &mut SortedMap<Offset, u64>) -> Result<(), LogError> {
         let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
         for DirEntry { name, len, .. } in &entries {
             let Some((base, end)) = parse_swap_name(name) else { continue };
-            // The crash may have come between the removals of an old segment's files.
+            // The crash may have happened after only some of an old segment's files were deleted.
             self.remove_indexes(base)?;
             let replaced: Vec<Offset> = files.range(base..end).map(|(b, _)| *b).collect();
             for old in replaced {
@@ -252,7 +261,8 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// Finishes what retention or DeleteRecords began.
+    /// Deletes the segments that are entirely below the log start offset, which completes an interrupted
+    /// retention or DeleteRecords.
     fn remove_below_start(
         &self,
         files: &mut SortedMap<Offset, u64>,
@@ -270,14 +280,15 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// The recovery point, given where the files begin. Where nothing was ever flushed, a power cut may have taken
-    /// the name of the first segment and left later ones: those go, too.
+    /// Checks that the segment files cover the log start offset, and returns the recovery point. If nothing was
+    /// ever flushed, a power loss may have lost the first segment but left later ones, which are then deleted
+    /// too.
     fn settle_start(
         &self,
         files: &mut SortedMap<Offset, u64>,
         known: Option<RecoveryPoint>,
     ) -> Result<RecoveryPoint, LogError> {
-        // A log that begins above zero has a recovery point.
+        // A log that starts above offset 0 always has a stored recovery point.
         let point = known.unwrap_or_default();
         let begins_well = match files.keys().next() {
             Some(first) => *first <= point.log_start,
@@ -361,7 +372,8 @@ impl Opening<'_> {
         Ok(segments)
     }
 
-    /// Walks a segment, over what is damaged if that is wanted. The fault is one that a crash may have left.
+    /// Scans a segment, and skips damaged ranges if `should_skip_damage` is set. A returned fault is a torn
+    /// tail that a crash can explain. Any other damage is an error.
     fn walk_whole(
         &self,
         base: Offset,
@@ -391,7 +403,8 @@ impl Opening<'_> {
         }
     }
 
-    /// A finished segment's index tells where the next one begins. If that is not the next one there is, files are gone.
+    /// Checks that no segment file is missing after a sealed segment, by comparing the end offset in its index
+    /// with the next segment's base offset.
     fn check_next_is_there(
         &self,
         (base, len): (Offset, u64),
@@ -403,7 +416,7 @@ impl Opening<'_> {
         let Some(seal) = seal.filter(|seal| u64::from(seal.position) == len && len > 0) else {
             return Ok(());
         };
-        // Over more offsets than a segment can span a log may leap.
+        // A log may legitimately skip more offsets than one segment can span.
         let missing = next.0 - seal.base_offset.0;
         if missing <= 0 || missing > i64::from(i32::MAX) {
             return Ok(());
@@ -413,7 +426,8 @@ impl Opening<'_> {
         Err(LogError::Corrupt(Corruption { path, position: 0, offset: seal.base_offset, cause }))
     }
 
-    /// A finished segment wholly below the recovery point whose index is complete needs no reading.
+    /// Opens a sealed segment without reading its batches, if it is entirely below the recovery point and its
+    /// index is complete. Otherwise returns `None`.
     fn open_trusted(
         &self,
         base: Offset,
@@ -432,8 +446,8 @@ impl Opening<'_> {
         })
     }
 
-    /// Walks a segment's batches, from near the recovery point if its index leads there. A walk by an index must
-    /// get as far as `reach`.
+    /// Scans a segment's batches, starting near the recovery point if the segment has a usable index. If that
+    /// scan does not reach `required_end`, rescans from the segment's start and rebuilds the index.
     fn walk(
         &self,
         (base, len): (Offset, u64),
@@ -443,19 +457,20 @@ impl Opening<'_> {
         index_file: IndexDue<'_>,
     ) -> Result<Walk, LogError> {
         if let Some(mut index) = self.load_index(base, len) {
-            // Entries above the recovery point may be older than the batches there.
+            // Index entries above the recovery point may be stale.
             let position = index.position_of_offset(Offset(flushed.0 - 1));
             index.truncate(position + 1);
             self.check_last_span(&index, len, file)?;
             if !self.is_page_cache_whole() && index.has_stale_entries() {
-                // Of batches that the power cut took: others come to stand where these seem to be.
+                // The stale entries describe batches lost in the power loss. New batches will be written at the
+                // same positions.
                 index.cut_file()?;
             }
             let walk = self.walk_from(base, len, flushed, epoch, file, index)?;
             if walk.end >= reach {
                 return Ok(walk);
             }
-            // The index leads astray, or the segment is bad: only reading all of it tells.
+            // Either the index or the segment is wrong. Only a full scan can determine which.
         }
         self.check_index_is_own(base)?;
         let has_been = index_file.is_due || self.file(base, INDEX_EXTENSION).handle().is_ok();
@@ -471,26 +486,27 @@ impl Opening<'_> {
         self.walk_from(base, len, flushed, epoch, file, index)
     }
 
-    /// Whether all that was written before this start is there, flushed or not.
+    /// Returns whether everything that the previous process wrote is still present, because it shut down
+    /// cleanly or its page cache is intact.
     fn is_page_cache_whole(&self) -> bool {
         self.last_run.was_clean || self.last_run.is_page_cache_kept
     }
 
-    /// Refuses a segment whose batches before the walk are not those that were appended, such as those of another
-    /// partition: a misdirected write leaves every batch with a good CRC (O41).
+    /// Fails if the batches just before the start of the scan do not match the index checksum, for example
+    /// because they belong to another partition. A misdirected write leaves every batch with a valid CRC (O41).
     fn check_last_span(&self, index: &Index, len: u64, file: &Arc<SegmentFile>) -> Result<(), LogError> {
         let Some(mut check) = index.last_span().filter(|_| self.is_page_cache_whole()) else { return Ok(()) };
         let from = check.from();
         let headers = Headers::new(file, from, len).map_err(LogError::io("read", &file.path()))?;
         for batch in headers {
-            // What is no batch is for the walk to report.
+            // The scan reports data that does not parse as a batch.
             let Ok(batch) = batch else { return Ok(()) };
             if !check.covers(batch.position) {
                 break;
             }
             check.add(&batch.header);
         }
-        // What lies before the walk is checked when it is read.
+        // When skipping damage, data before the scan's start is verified when it is read.
         if check.holds() || self.keeps_damaged {
             return Ok(());
         }
@@ -498,7 +514,8 @@ impl Opening<'_> {
         Err(LogError::Corrupt(self.corrupt(file, from, index.base(), cause)))
     }
 
-    /// An index of another partition came here with its segment, or in its place.
+    /// Fails if the segment's index file belongs to another partition or segment, which means that the index,
+    /// and perhaps the segment, is misplaced.
     fn check_index_is_own(&self, base: Offset) -> Result<(), LogError> {
         let file = self.file(base, INDEX_EXTENSION);
         let mut header = [0; HEADER_BYTES];
@@ -522,7 +539,7 @@ impl Opening<'_> {
         mut index: Index,
     ) -> Result<Walk, LogError> {
         let from = index.resume_position();
-        // What lies before was checked by the process that wrote it, and is not read now.
+        // The process that wrote the earlier bytes verified them, and recovery does not read them now.
         file.trust().begin_doubts(from, base, index.saved_spans());
         let mut offset = index.last().map_or(base, |entry| entry.base_offset);
         let epoch = epoch.max(index.epoch());
@@ -569,16 +586,18 @@ impl Opening<'_> {
         Ok(Walk { base, epoch: batches.epoch, position: batches.position, end, index, fault, bytes_read })
     }
 
-    /// Whether the next segment fails to continue this one.
+    /// Returns a fault if the next segment does not continue at the offset where `scan` ended.
     fn gap(&self, walk: &Walk, next_base: Option<Offset>, point: RecoveryPoint) -> Option<Fault> {
         let next = next_base?;
         let is_gap_possible = next <= point.flushed || self.last_run.is_page_cache_kept;
-        // A cleaned segment may end before the next begins, and nothing that was lost explains a gap otherwise.
+        // A cleaned segment may end before the next one starts. Such a gap is accepted wherever a crash cannot
+        // have lost data.
         let continues = next == walk.end || (next > walk.end && is_gap_possible);
         (!continues).then_some(Fault::Discontinuous { base_offset: next, epoch: LeaderEpoch::NONE })
     }
 
-    /// Refuses to cut what a crash cannot have damaged.
+    /// Checks that a crash can explain `fault`, so that the log may be truncated there. Otherwise returns a
+    /// corruption error.
     fn check_cut(
         &self,
         walk: &Walk,
@@ -594,7 +613,7 @@ impl Opening<'_> {
             return Err(LogError::Corrupt(self.corrupt(file, walk.position, walk.end, cause)));
         }
         if self.last_run.was_clean || self.last_run.is_page_cache_kept {
-            // A whole batch in the wrong place was not torn, either.
+            // An intact batch with the wrong offset or epoch is not a torn write either.
             let is_whole = matches!(fault, Fault::Discontinuous { .. });
             let next = continuation(file, walk.position + 1, len, walk.end, walk.epoch)
                 .map_err(LogError::io("read", &file.path()))?;
@@ -607,13 +626,13 @@ impl Opening<'_> {
     }
 
     fn cut(&self, segment: &mut Segment, later: Vec<Offset>) -> Result<(), LogError> {
-        // Newest first: a crash meanwhile leaves a prefix with a tail, as before.
+        // Delete the newest first, so that another crash still leaves a prefix with a torn tail.
         for base in later.into_iter().rev() {
             self.remove(&self.dir.join(file_name(base, LOG_EXTENSION)))?;
             self.remove_indexes(base)?;
         }
         segment.truncate(segment.size, segment.end)?;
-        // What was cut must not come back behind what is appended next.
+        // Sync, so that the truncated data cannot reappear after the next append.
         let path = segment.file.path();
         segment.file.handle().and_then(|f| f.sync_now()).map_err(LogError::io("sync", &path))?;
         self.sync_dir()
@@ -667,8 +686,9 @@ impl Opening<'_> {
     }
 }
 
-/// Whether a batch's offset leaps where no log does: beyond what a segment spans, or over the recovery point, at
-/// which a batch ends in every log. The CRC does not cover the offset, so this is what rot of it looks like.
+/// Returns whether a batch's offset makes an impossible jump: beyond what one segment can span, or over the
+/// recovery point, at which a batch always ends. The CRC does not cover the base offset, so this is how a
+/// corrupt offset shows.
 fn is_leap(header: &BatchHeader, base: Offset, expected: Offset, flushed: Offset) -> bool {
     let is_over_point = expected < flushed && header.base_offset >= flushed;
     is_over_point || header.last_offset().0 - base.0 > i64::from(i32::MAX)

@@ -1,9 +1,10 @@
-//! Logs that go: deleted ones, whose files stay for `file.delete.delay.ms`, and damaged ones, which an operator may
-//! want to look at.
+//! Removal of logs. A deleted log's files stay for `file.delete.delay.ms`, and a damaged log is quarantined so
+//! that an operator can inspect it.
 //!
-//! A directory leaves its name at once, so that a topic of the same name can be made. Mostly that is one renaming. Where
-//! a directory cannot be renamed (overlayfs answers `EXDEV` for one that a container's image holds, and a mount point is
-//! busy) its files leave it instead: a deleted log's are removed, a damaged log's are copied.
+//! The directory's name is freed immediately, so that a topic of the same name can be created. Usually one
+//! rename does that. Some directories cannot be renamed: overlayfs returns `EXDEV` for one that is part of a
+//! container image, and a mount point is busy. Such a directory is emptied instead: a deleted log's files are
+//! removed, and a damaged log's files are copied out first.
 
 use super::blocks::{give_back_left, is_reserved_beyond};
 use super::data_dir::DataDir;
@@ -19,24 +20,26 @@ use highwater_core::metadata::METADATA_TOPIC;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The directory of a deleted log, which is to be removed.
+/// The directory of a deleted log, whose files have not been removed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedLog {
-    /// Where it is.
+    /// The path of the renamed directory.
     pub dir: PathBuf,
-    /// Whether somebody may still read it, so that it is to stay for `file.delete.delay.ms`.
+    /// Whether reads of the log may still be in progress, so that its files must stay for
+    /// `file.delete.delay.ms`.
     pub is_read: bool,
 }
 
 impl DataDir {
-    /// Takes a log out of service. Whoever reads it goes on; the files go with [`DataDir::remove_deleted`].
+    /// Takes a log out of service and marks its directory as deleted. Reads in progress continue.
+    /// [`DataDir::remove_deleted`] removes the files later.
     pub fn delete_log(&self, log: &mut Log) -> Result<(), LogError> {
         let tp = log.topic_partition();
         self.recovery_points().forget(tp);
         match self.rename_deleted(log.dir(), tp, true) {
             Ok(to) => log.moved_to(&to),
             Err(error) => {
-                tracing::debug!(dir = %log.dir().display(), %error, "a deleted log is emptied where it is");
+                tracing::debug!(dir = %log.dir().display(), %error, "cannot rename the directory of a deleted log; deleting its files in place");
                 log.is_removed();
                 self.empty(log.dir())?;
             }
@@ -44,7 +47,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// As [`DataDir::delete_log`], for a directory that nobody has opened: a stray one, whose topic is gone.
+    /// Like [`DataDir::delete_log`], but for a stray partition directory, which was never opened and whose
+    /// topic no longer exists.
     pub(crate) fn delete_stray(&self, found: &FoundLog) -> Result<(), LogError> {
         let from = self.path().join(dir_name(&found.topic, found.partition));
         let tp = TopicPartition { topic_id: found.topic_id.unwrap_or_default(), partition: found.partition };
@@ -55,7 +59,7 @@ impl DataDir {
         }
     }
 
-    /// Gives a directory the name under which it waits for its removal.
+    /// Renames a log's directory to mark it as deleted, and queues it for removal. Returns the new path.
     fn rename_deleted(&self, from: &Path, tp: TopicPartition, is_read: bool) -> io::Result<PathBuf> {
         let to = self.path().join(deleted_dir_name(tp));
         self.disk().rename(from, &to)?;
@@ -63,14 +67,14 @@ impl DataDir {
         Ok(to)
     }
 
-    /// Takes a corrupt log out of the way, so that a new one can be made, and gives back where
-    /// it is then. It is kept for the operator: nothing here removes it. One is kept of each partition, so that a device
-    /// that damages whatever it holds is not filled with copies.
+    /// Moves a corrupt log's directory aside so that a new log can be created, and returns its new path. The
+    /// directory is retained for the operator, and the broker never removes it. Fails if the partition already
+    /// has a quarantined log, so that a faulty device does not fill up with copies.
     ///
-    /// What is known of its flushed records is forgotten first, and for good: after a crash in between, the log that is
-    /// opened under the old name may be cut where it is damaged.
+    /// The log's recovery point is durably removed first. After a crash between the two steps, the log that is
+    /// opened under the old name may therefore be truncated at the damage.
     ///
-    /// `open` is the log itself if the damage was found while it was open: whoever reads it goes on.
+    /// `open_log` is the log itself if the damage was found while it was open. Reads in progress continue.
     pub fn set_aside(
         &self,
         topic: &str,
@@ -98,8 +102,8 @@ impl DataDir {
         Ok(to)
     }
 
-    /// Copies a damaged log, and then empties its directory. Until the copy is whole it has the name of a deleted log,
-    /// so that the next start removes what a crash leaves of it.
+    /// Copies a damaged log's files to the directory `to`, and then deletes the originals. Until the copy is
+    /// complete it has the name of a deleted log, so that the next start removes it after a crash.
     fn copy_aside(&self, from: &Path, to: &Path, tp: TopicPartition) -> Result<(), LogError> {
         let disk = self.disk();
         let copy = self.path().join(unfinished_copy_name(tp));
@@ -113,7 +117,8 @@ impl DataDir {
         disk.sync_dir(&copy).now().map_err(LogError::io("sync", &copy))?;
         disk.rename(&copy, to).map_err(LogError::io("rename", &copy))?;
         disk.sync_dir(self.path()).now().map_err(LogError::io("sync", self.path()))?;
-        // Without its identity nobody takes what a crash leaves here for the partition's log.
+        // Delete `partition.metadata` first, so that files left by a crash are not mistaken for the partition's
+        // log.
         let identity = from.join(METADATA_FILE);
         match disk.remove(&identity) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -124,8 +129,8 @@ impl DataDir {
         self.empty(from)
     }
 
-    /// The logs that were deleted since this was last asked. Asked for the first time, it also tells of those that the
-    /// process before left.
+    /// Returns the logs that were deleted since the last call. The first call also returns those that the
+    /// previous process left.
     pub fn take_deleted(&self) -> Vec<DeletedLog> {
         std::mem::take(&mut self.newly_deleted())
     }
@@ -135,28 +140,29 @@ impl DataDir {
         remove_dir(self.disk(), dir)
     }
 
-    /// Removes a log's files where they are, and the directory if it can go: one that is mounted stays, empty.
+    /// Deletes a log's files without renaming its directory, and then removes the directory if possible. A
+    /// mount point stays, empty.
     fn empty(&self, dir: &Path) -> Result<(), LogError> {
         remove_files(self.disk(), dir)?;
         if let Err(error) = self.disk().remove_dir(dir) {
-            tracing::warn!(dir = %dir.display(), %error, "the directory of a removed log stays, empty");
+            tracing::warn!(dir = %dir.display(), %error, "failed to remove the empty directory of a deleted log");
         }
         Ok(())
     }
 }
 
-/// The directories in a data directory that wait for their removal.
+/// Lists the directories of deleted logs in `data_dir` that are waiting to be removed.
 pub(super) fn deleted_in(disk: &dyn Disk, data_dir: &Path) -> Result<Vec<DeletedLog>, LogError> {
     let entries = disk.list(data_dir).map_err(LogError::io("list", data_dir))?;
     let deleted = entries.into_iter().filter(|e| e.kind == EntryKind::Dir && is_deleted_dir(&e.name));
     Ok(deleted.map(|e| DeletedLog { dir: data_dir.join(e.name), is_read: false }).collect())
 }
 
-/// Frees what nobody needs, so that a node can start although no byte is left: deleted logs, and what a killed process, or
-/// an older release, had reserved for the others.
+/// Frees unneeded disk space so that a node can start on a full disk. Removes deleted logs, and releases the
+/// space that a killed process or an older release preallocated for other logs.
 pub(super) fn free_what_was_left(disk: &dyn Disk, data_dir: &Path) {
     for log in deleted_in(disk, data_dir).unwrap_or_default() {
-        // The housekeeper tries again, and tells.
+        // On failure, log maintenance retries and reports the error.
         let _ = remove_dir(disk, &log.dir);
     }
     for dir in disk.list(data_dir).unwrap_or_default() {
@@ -176,7 +182,8 @@ fn remove_dir(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
     disk.remove_dir(dir).map_err(LogError::io("remove", dir))
 }
 
-/// The identity, which is last by name, goes last: what a crash leaves is known for the deleted log that it is.
+/// Deletes all files in a log's directory. `partition.metadata` sorts last and is deleted last, so that files
+/// left by a crash can still be identified as the deleted log.
 fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
     for entry in disk.list(dir).map_err(LogError::io("list", dir))? {
         let path = dir.join(entry.name);
@@ -186,7 +193,8 @@ fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
 }
 
 impl Log {
-    /// Follows a rename of the directory.
+    /// Updates the paths of the log and its segments after its directory was renamed for removal, and marks the
+    /// log as deleted.
     fn moved_to(&mut self, dir: &Path) {
         for segment in self.segments.iter().chain(self.doomed.iter().map(|d| &d.segment)) {
             let path = segment.file.path();
@@ -198,19 +206,21 @@ impl Log {
         self.is_gone();
     }
 
-    /// The files are about to be removed where they are: whoever reads them holds them open.
+    /// Marks the log as deleted and pins its segment files open, so that reads in progress continue after the
+    /// files are deleted in place.
     fn is_removed(&mut self) {
         for segment in self.segments.iter().chain(self.doomed.iter().map(|d| &d.segment)) {
-            // One that cannot be opened cannot be read either.
+            // A file that cannot be opened has no readers to protect.
             let _ = segment.file.pin();
             segment.file.remove_begins();
         }
-        // Another log may have files of their names soon.
+        // Another log may soon create files with the same names.
         self.doomed.clear();
         self.is_gone();
     }
 
-    /// Another log is to take this one's place. Nothing of it is written or noted any more.
+    /// Disables this log because another `Log` will replace it. It accepts no more writes, and completed
+    /// flushes no longer update its recovery point.
     pub(crate) fn retire(&mut self, why: &str) {
         self.poisoned.get_or_insert_with(|| why.to_owned());
         self.is_deleted = true;

@@ -1,3 +1,5 @@
+//! Tests of the spare disk space, on a mock copy-on-write disk.
+
 use super::super::{Disk, DiskFile, EntryKind};
 use super::*;
 use highwater_core::sorted::SortedMap;
@@ -5,13 +7,13 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 const BLOCK: u64 = BLOCK_BYTES;
 
-/// A disk that never writes in place: it takes reservations and keeps none, stores equal blocks and zeroes for nothing, and
-/// frees what was removed some moments later.
+/// A mock copy-on-write disk. It accepts preallocations without reserving anything, stores duplicate and zero
+/// blocks for free, and frees the blocks of a removed file only after a delay.
 #[derive(Debug, Default)]
 struct Copying {
     blocks_max: u64,
     files: Arc<Mutex<SortedMap<PathBuf, Vec<u8>>>>,
-    /// Blocks that are removed and not free yet.
+    /// The number of blocks of removed files that are not free yet.
     dying: Arc<AtomicU64>,
     moments: AtomicU32,
 }
@@ -24,7 +26,7 @@ struct CopiedFile {
     blocks_max: u64,
 }
 
-/// How many blocks these files take.
+/// Returns the number of blocks that `files` occupy, not counting duplicate and zero blocks.
 fn taken(files: &SortedMap<PathBuf, Vec<u8>>) -> u64 {
     let blocks = files.values().flat_map(|bytes| bytes.chunks(BLOCK as usize));
     let mut blocks: Vec<_> = blocks.filter(|block| block.iter().any(|byte| *byte != 0)).collect();
@@ -147,7 +149,7 @@ fn room_is_kept_where_reservations_hold_nothing() {
     let room = SpareRoom::new(disk.clone(), Path::new("/data"), SpareBytes::default());
     room.restore();
     let kept = taken(&disk.files.lock());
-    assert!(kept > 0, "a file that is there and takes no room");
+    assert!(kept > 0, "the spare file exists but occupies no space");
     assert!(room.has_room());
     room.restore();
     assert_eq!(taken(&disk.files.lock()), kept, "it is written once");
@@ -159,13 +161,13 @@ fn room_is_kept_where_reservations_hold_nothing() {
     }
     assert!(room.has_room() && disk.moments.load(Relaxed) == 0);
     let last = blocks_max - kept;
-    log.write_now(last * BLOCK, &block(last + 1)).expect("what is kept is for this");
-    assert!(!room.has_room(), "clients are refused from here on");
+    log.write_now(last * BLOCK, &block(last + 1)).expect("the spare space absorbs this write");
+    assert!(!room.has_room(), "clients are rejected from now on");
     let waited = disk.moments.load(Relaxed);
-    assert!(waited > 0, "the room was free a moment later");
+    assert!(waited > 0, "the space was freed after a delay");
     let mut written = (last + 1..=blocks_max).map(|n| log.write_now(n * BLOCK, &block(n + 1)));
-    assert!(written.any(|done| done.is_err()), "there is an end to it");
-    assert_eq!(disk.moments.load(Relaxed), waited, "nobody waits for what is not given back");
+    assert!(written.any(|done| done.is_err()), "the spare space runs out");
+    assert_eq!(disk.moments.load(Relaxed), waited, "no writer waits when no release is pending");
 }
 
 #[test]
@@ -174,9 +176,9 @@ fn whoever_writes_while_another_waits_for_the_room_waits_as_well() {
     let room = SpareRoom::new(disk.clone(), Path::new("/data"), SpareBytes::default());
     let log = room.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
     disk.dying.store(64, Relaxed);
-    assert!(log.write_now(0, &[1]).is_err(), "nothing was given up");
+    assert!(log.write_now(0, &[1]).is_err(), "no space was released");
     room.awaited.store(1, Relaxed);
-    log.write_now(0, &[1]).expect("another log has given the room up, and it is free some moments later");
+    log.write_now(0, &[1]).expect("another log has released the spare space, which is freed after a delay");
 }
 
 #[test]
