@@ -1,0 +1,3 @@
+//! Paths of stable items that this release added.
+
+same_item!(highwater_test::Selector);
