@@ -1,4 +1,5 @@
-//! The JSON in the body of a request. Unknown fields and null ones are passed over: newer clients send both.
+//! Parses the JSON body of a request. Unknown fields and null fields are ignored, because newer clients send
+//! both.
 
 use crate::tags::TagEdits;
 use crate::{Code, Problem, contracts};
@@ -6,7 +7,7 @@ use highwater_core::coordinator::schemas::{Reference, StoredSchema};
 use highwater_schema::json::{self, Json};
 use highwater_schema::{Kind, limits, parse_guid};
 
-/// A body that is a JSON object.
+/// A request body that has been parsed as a JSON object.
 pub(crate) struct Body(Json);
 
 impl Body {
@@ -25,7 +26,7 @@ impl Body {
         field(&self.0, name)
     }
 
-    /// Whether a field is there and null, which clears a setting.
+    /// Whether the field `name` is present with an explicit null, which is how a client clears a setting.
     pub(crate) fn is_null(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(Json::is_null)
     }
@@ -43,6 +44,7 @@ impl Body {
     }
 }
 
+/// Returns the field `name` of a JSON object, or `None` if the field is missing or null.
 pub(crate) fn field<'a>(object: &'a Json, name: &str) -> Option<&'a Json> {
     object.get(name).filter(|value| !value.is_null())
 }
@@ -60,7 +62,7 @@ fn text<'a>(object: &'a Json, name: &str) -> Result<Option<&'a str>, Problem> {
         .transpose()
 }
 
-/// Like Jackson, this takes a number in quotes, too.
+/// Reads the optional integer field `name`. Like Jackson, also accepts a number in a string.
 fn number(object: &Json, name: &str) -> Result<Option<i32>, Problem> {
     let Some(value) = field(object, name) else { return Ok(None) };
     let digits = value.as_number().map(|number| number.as_str()).or_else(|| value.as_str());
@@ -68,19 +70,21 @@ fn number(object: &Json, name: &str) -> Result<Option<i32>, Problem> {
     number.map(Some).ok_or_else(|| wrong_type(name, "a whole number of 32 bits", value))
 }
 
-/// A schema as a client sends it, to register it, look it up or check it.
+/// The schema in the body of a registration, lookup or compatibility check, before its text is parsed.
 pub(crate) struct Submitted {
     pub(crate) kind: Kind,
-    /// `None` asks for the latest schema with new metadata or rules.
+    /// The schema text. In a registration, `None` reuses the subject's latest schema with new metadata or
+    /// rules.
     pub(crate) text: Option<String>,
     pub(crate) references: Vec<Reference>,
     pub(crate) metadata: Option<Json>,
     pub(crate) rule_set: Option<Json>,
     pub(crate) id: Option<i32>,
-    /// The GUID that an imported schema has in its source.
+    /// The GUID that an imported schema has in the source registry.
     pub(crate) guid: Option<[u8; 16]>,
     pub(crate) tags: TagEdits,
-    /// 0 if the client does not say; -1 asks for the next one, unless the latest has this schema.
+    /// The requested version number, or 0 if the client sent none. -1 requests the next version, unless the
+    /// latest version already has this schema.
     pub(crate) version: i32,
 }
 
@@ -101,7 +105,7 @@ impl Submitted {
             references: field(body, "references").map(references).transpose()?.unwrap_or_default(),
             metadata: field(body, "metadata").map(contracts::metadata).transpose()?,
             rule_set: field(body, "ruleSet").map(contracts::rule_set).transpose()?,
-            // Clients in Go send 0 for "none".
+            // Go clients send 0 to mean "no id".
             id: number(body, "id")?.filter(|id| *id > 0),
             guid: text(body, "guid")?.filter(|text| !text.is_empty()).map(guid).transpose()?,
             tags: TagEdits::read(whole, "schemaTagsToAdd", "schemaTagsToRemove")?,
@@ -113,7 +117,7 @@ impl Submitted {
         self.text.as_deref().ok_or_else(|| Problem::invalid_schema("the field `schema` is empty"))
     }
 
-    /// Takes the kind, the text and the references of a stored schema.
+    /// Replaces the schema type, text and references with those of `stored`.
     pub(crate) fn repeat(&mut self, stored: &StoredSchema) -> Result<(), Problem> {
         self.kind = stored.kind.parse().map_err(Problem::invalid_schema)?;
         self.text = Some(stored.text.clone());
@@ -121,7 +125,8 @@ impl Submitted {
         Ok(())
     }
 
-    /// Whether registering it twice comes to the same. A request for a numbered version would be refused, or add another one.
+    /// Whether registering this schema twice has the same effect as registering it once. A repeated request for
+    /// a numbered version would be rejected, or would add another version.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.id.is_some() || (self.version <= 0 && contracts::version(self.metadata.as_ref()).is_none())
     }

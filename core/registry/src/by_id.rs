@@ -1,6 +1,7 @@
-//! The routes below `/schemas/ids` and `/schemas/guids`.
+//! Handles the routes under `/schemas/ids` and `/schemas/guids`.
 //!
-//! Ids are easy to guess. So a client sees a schema only if it may read one of the subjects that have it.
+//! Schema ids are easy to guess, so a client may see a schema only if it may read at least one subject that
+//! uses the schema.
 
 use crate::output::{Object, string};
 use crate::request::Which;
@@ -10,7 +11,7 @@ use highwater_core::coordinator::schemas::{SchemaId, StoredSchema, Subject, Use}
 use highwater_core::security::{Operation, Resource};
 use highwater_schema::format_guid;
 
-/// A schema that the client may see, and the version that lets it.
+/// A schema that the client may read, together with the subject version that grants the access.
 struct Found<'a> {
     id: SchemaId,
     schema: &'a StoredSchema,
@@ -51,7 +52,8 @@ impl Asked {
             .paged(ids.map(|id| Object::new().text("context", &id.context).value("id", id.number).finish()))
     }
 
-    /// For exports: `fetchMaxId` needs a schema, and all of a context may be deleted for good.
+    /// Returns the highest schema id of each context. Exports need this route because `fetchMaxId` requires an
+    /// existing schema, and all schemas of a context may have been permanently deleted.
     pub(crate) fn max_ids(&self) -> Result<Response, Problem> {
         self.demand_on_cluster(Operation::DescribeConfigs)?;
         let ids = self.catalog.max_ids().fold(Object::new(), |ids, (context, max)| ids.value(context, max));
@@ -78,7 +80,8 @@ impl Asked {
             .collect())
     }
 
-    /// A version of this id that the client may read; one of the subject `preferred`, if there is one.
+    /// Returns a subject version that uses schema `id` and that the client may read. Versions of the subject
+    /// `preferred` take precedence.
     fn visible_use(&self, id: &SchemaId, preferred: Option<&Subject>) -> Option<Use> {
         let of_preferred = preferred.into_iter().flat_map(|subject| self.catalog.uses_in(id, &subject.name));
         of_preferred.chain(self.catalog.uses(id)).find(|found| self.shows(&found.subject))
@@ -91,7 +94,9 @@ impl Asked {
         self.find([&id].into_iter(), Some(&subject), &number.to_string())
     }
 
-    /// As in Confluent's registry, a consumer need not know the context of its topic's subject.
+    /// Searches all contexts for schema id `number` under a subject with the name of `subject`. As in
+    /// Confluent's registry, a consumer then need not know the context of its topic's subject. Returns `None`
+    /// unless `subject` is a subject in the default context.
     fn id_by_subject(&self, subject: &Subject, number: i32) -> Option<SchemaId> {
         if subject.is_context() || !subject.is_in_default_context() {
             return None;
@@ -104,7 +109,8 @@ impl Asked {
         self.find(self.catalog.ids_of_guid(guid), None, &format_guid(&guid))
     }
 
-    /// The first of these ids that the client may see. Messages call it `name`.
+    /// Returns the schema of the first of `ids` that the client may read. Error messages refer to the schema as
+    /// `name`.
     fn find<'a>(
         &self,
         ids: impl Iterator<Item = &'a SchemaId>,
@@ -120,7 +126,7 @@ impl Asked {
             hidden = hidden.or_else(|| self.catalog.uses(id).next());
         }
         if let Some(hidden) = hidden {
-            // The log names the topic. The client must not learn it.
+            // The broker's log names the topic, but the error message must not reveal the topic to the client.
             self.demand_on(Operation::Describe, Resource::topic(hidden.subject.topic()), &|| {
                 format!(
                     "The user lacks the describe permission on the topics whose subjects have schema {name}."
@@ -132,6 +138,8 @@ impl Asked {
 }
 
 impl Found<'_> {
+    /// Builds a successful response that any client with `Describe` permission on the topic of `readable_use`
+    /// may later receive from a cache.
     fn lasting(&self, body: String) -> Response {
         Response { lasting_for: Some(self.through.subject.topic().to_owned()), ..Response::ok(body) }
     }

@@ -1,4 +1,5 @@
-//! From what a client has sent to what would be stored: the parsed schema, with the metadata and rules that it gets.
+//! Converts a submitted schema into the form that would be stored: the parsed schema, plus its effective
+//! metadata and rules.
 
 use crate::body::Submitted;
 use crate::request::Which;
@@ -8,19 +9,20 @@ use highwater_core::coordinator::schemas::{Reference, StoredSchema, Subject};
 use highwater_schema::json::Json;
 use highwater_schema::{Kind, Schema, guid};
 
-/// The settings that add to the metadata and the rules of each new version.
+/// The names of the settings that are merged into the metadata and rules of each new version.
 pub(crate) const ADDITIONS: [&str; 4] =
     ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
 
-/// A submitted schema that parses.
+/// A submitted schema that parsed successfully, with its references resolved to version numbers.
 pub(crate) struct Candidate {
     pub(crate) parsed: Schema,
     pub(crate) references: Vec<Reference>,
-    /// See [`Schema::former_normal_text`].
+    /// The normalized text that earlier releases would have stored for this schema, if it may differ. Searches
+    /// also match this text. See [`Schema::former_normal_text`].
     pub(crate) former_text: Option<String>,
 }
 
-/// What a version has beside its schema.
+/// The metadata and rule set that a subject version stores alongside its schema text.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Contract {
     pub(crate) metadata: Option<Json>,
@@ -56,12 +58,14 @@ impl Contract {
 }
 
 impl Asked {
-    /// Parses leniently, because the subject may have this schema from an import or from an earlier release.
+    /// Resolves the references of `submitted`, parses it, and normalizes it if the request or the settings
+    /// enable `normalize`. Parsing is lenient, because the subject may already contain this schema from an
+    /// import or an earlier release.
     pub(crate) fn candidate(&self, subject: &Subject, submitted: &Submitted) -> Result<Candidate, Problem> {
         let mut references = self.settled_references(&subject.context, &submitted.references)?;
         let sources = self.readable_sources(&subject.context, &references)?;
         let mut parsed = Schema::parse(submitted.kind, submitted.text()?, &sources)?;
-        // An import is a copy, which the settings of its target must not change.
+        // An import must be an exact copy, so the target's `normalize` setting does not apply to it.
         let is_set = submitted.id.is_none()
             && contracts::flag(&self.catalog.settings(subject), "normalize") == Some(true);
         let mut former_text = None;
@@ -80,8 +84,9 @@ impl Asked {
         Ok(Some(self.schema_of(subject, version)?))
     }
 
-    /// A new version inherits the metadata and rules that it does not bring, but not the latest version's number. It also gets
-    /// those of the settings.
+    /// Returns the metadata and rules that `submitted` would have as a new version of `subject`. If the request
+    /// omits either, the new version inherits it from the latest version, except for the version number
+    /// property. The defaults and overrides from the settings are then merged in.
     pub(crate) fn completed(&self, subject: &Subject, submitted: &Submitted) -> Result<Contract, Problem> {
         let latest = self.latest_schema(subject)?;
         let inherited = || Some(contracts::without_version(&contracts::stored(latest?.metadata.as_ref())?));

@@ -1,4 +1,5 @@
-//! Holds a new schema against earlier versions, one version in each step.
+//! Checks a new schema for compatibility with a subject's earlier versions. Each task step compares one
+//! version.
 
 use crate::output::{Object, array, string};
 use crate::sources::parse_stored;
@@ -8,30 +9,32 @@ use highwater_core::coordinator::schemas::{Settings, Subject, Version};
 use highwater_schema::json::Json;
 use highwater_schema::{Level, Policy, Schema};
 
-/// How much of the earlier schema a refusal quotes.
+/// The maximum number of characters of the earlier schema that an incompatibility message quotes.
 const QUOTED_CHARS_MAX: usize = 500;
 
-/// What follows if the schema fits.
+/// The purpose of a compatibility check, which determines what happens if the schema is compatible.
 pub(crate) enum Purpose {
-    /// The client is told so.
+    /// Only report the result to the client.
     Check,
-    /// It becomes a version.
+    /// Register the schema as a new version by submitting this proposal.
     Register(Proposal),
 }
 
+/// A compatibility check in progress, which compares a new schema with one earlier version per step.
 pub(crate) struct Comparison {
     subject: Subject,
     new: Schema,
     level: Level,
     policy: Policy,
     validates_fields: bool,
-    /// Those that are not compared yet, oldest first.
+    /// The earlier versions that remain to be compared, oldest first.
     earlier: Vec<(i32, Version)>,
     purpose: Purpose,
 }
 
 impl Comparison {
-    /// The level takes all of `earlier`, the last one, or none.
+    /// Creates a check of `new_schema`. The compatibility level selects which of `earlier_versions` are
+    /// compared: all for a transitive level, none for `NONE`, and otherwise only the last.
     pub(crate) fn new(
         subject: Subject,
         new: Schema,
@@ -40,7 +43,7 @@ impl Comparison {
         purpose: Purpose,
     ) -> Self {
         let level: Level =
-            settings.level.unwrap_or_default().name().parse().expect("both crates have the seven levels");
+            settings.level.unwrap_or_default().name().parse().expect("both crates define the same seven compatibility levels");
         if level == Level::None {
             earlier.clear();
         } else if !level.is_transitive() {
@@ -62,7 +65,8 @@ impl Comparison {
         }
     }
 
-    /// Like Confluent's registry, it begins with the newest version and stops at the first that does not fit.
+    /// Compares the new schema with the next earlier version, and returns the task's next stage. Like
+    /// Confluent's registry, the check starts with the newest version and stops at the first incompatible one.
     pub(crate) fn step(mut self: Box<Self>, asked: &Asked) -> Result<Stage, Problem> {
         let Some((number, version)) = self.earlier.pop() else {
             return Ok(match self.purpose {
@@ -95,7 +99,9 @@ impl Comparison {
         )
     }
 
-    /// The details follow the objections, in the form in which tools know them from Confluent's registry.
+    /// Ends the check as incompatible: a report-only check returns a negative result, and a registration fails
+    /// with an error. `details` are appended to `incompatibilities`, in the format that tools expect from
+    /// Confluent's registry.
     pub(crate) fn refuse(
         &self,
         asked: &Asked,
@@ -107,7 +113,7 @@ impl Comparison {
         if let Purpose::Check = self.purpose {
             return Ok(asked.verdict(&[objections, details].concat()).into());
         }
-        // Both directions may have found the same.
+        // The forward and backward checks may report the same incompatibility.
         objections.dedup();
         let message = format!(
             "The schema is incompatible with an earlier schema of subject '{subject}' at level {level}: {}. Details: [{}]",
@@ -119,7 +125,8 @@ impl Comparison {
 }
 
 impl Asked {
-    /// The answer to a check.
+    /// Builds the response to a compatibility check. The schema is compatible if `messages` is empty. Only a
+    /// `verbose` request receives the messages.
     pub(crate) fn verdict(&self, messages: &[String]) -> Response {
         let mut object = Object::new().value("is_compatible", messages.is_empty());
         if self.request.flag("verbose") {

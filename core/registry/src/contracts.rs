@@ -1,6 +1,8 @@
-//! The `metadata` and the `ruleSet` of a schema. The registry stores and merges them; clients run the rules.
+//! Parses and merges the `metadata` and `ruleSet` of a schema (its data contract). The registry only stores and
+//! merges rules; clients execute them.
 //!
-//! Both are part of a schema's identity, so each has one stored spelling: keys are sorted, and what is null or empty is left out.
+//! Both are part of a schema's identity, so each is stored in a canonical form: keys are sorted, and null or
+//! empty values are omitted.
 
 use crate::body::{field, wrong_type};
 use crate::{Code, Problem};
@@ -12,12 +14,12 @@ const VERSION_PROPERTY: &str = StoredSchema::VERSION_PROPERTY;
 
 const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
 
-/// Reads JSON that this crate has written.
+/// Parses JSON text that this crate stored earlier. Returns `None` if the text is absent or invalid.
 pub(crate) fn stored(text: Option<&String>) -> Option<Json> {
     json::parse(text?).ok()
 }
 
-/// A setting that is not the level.
+/// Returns the value of the setting `name`, which can be any setting except the compatibility level.
 pub(crate) fn setting(settings: &Settings, name: &str) -> Option<Json> {
     stored(settings.others.get(name))
 }
@@ -26,7 +28,7 @@ pub(crate) fn flag(settings: &Settings, name: &str) -> Option<bool> {
     setting(settings, name)?.as_bool()
 }
 
-/// What the metadata say that their version's number is.
+/// Returns the version number that `metadata` declares in its [`VERSION_PROPERTY`], if any.
 pub(crate) fn version(metadata: Option<&Json>) -> Option<&str> {
     property(metadata, VERSION_PROPERTY)
 }
@@ -35,7 +37,7 @@ pub(crate) fn is_numbered(schema: &StoredSchema) -> bool {
     version(stored(schema.metadata.as_ref()).as_ref()).is_some()
 }
 
-/// All rules of a rule set, each with the name of its list.
+/// Returns all rules of a rule set, each with the name of the list that contains it, such as `domainRules`.
 pub(crate) fn rules(rule_set: Option<&Json>) -> impl Iterator<Item = (&'static str, &Json)> {
     let of_list =
         move |list| items(rule_set.and_then(|set| set.get(list))).iter().map(move |rule| (list, rule));
@@ -58,7 +60,7 @@ fn scalar(json: &Json) -> String {
     json.as_str().map_or_else(|| json.to_string(), str::to_owned)
 }
 
-/// An object of those members that are not empty, sorted.
+/// Builds a JSON object with sorted keys from `members`, omitting empty objects and empty arrays.
 fn object<'a>(members: impl IntoIterator<Item = (&'a str, Json)>) -> Json {
     let mut object = Object::default();
     for (name, value) in members {
@@ -76,7 +78,7 @@ fn strings(set: &SortedSet<String>) -> Json {
     Value::Array(set.iter().map(|text| text.as_str().into()).collect()).into()
 }
 
-/// Checks the metadata of a request, and gives them their stored spelling.
+/// Validates the `metadata` field of a request and returns it in canonical form.
 pub(crate) fn metadata(json: &Json) -> Result<Json, Problem> {
     let objects =
         [("metadata", Some(json)), ("tags", field(json, "tags")), ("properties", field(json, "properties"))];
@@ -95,7 +97,8 @@ pub(crate) fn metadata(json: &Json) -> Result<Json, Problem> {
     Ok(merge_metadata(&[Some(json)]).expect("there is one layer"))
 }
 
-/// Later layers replace the tags of a path and the properties of earlier ones.
+/// Merges layers of metadata. A later layer overrides an earlier layer's tags for the same path and properties
+/// of the same name; the `sensitive` lists are combined. Returns `None` if all layers are `None`.
 pub(crate) fn merge_metadata(layers: &[Option<&Json>]) -> Option<Json> {
     let (mut tags, mut properties, mut sensitive) = (SortedMap::new(), SortedMap::new(), SortedSet::new());
     for layer in layers.iter().flatten() {
@@ -112,13 +115,13 @@ pub(crate) fn merge_metadata(layers: &[Option<&Json>]) -> Option<Json> {
     layers.iter().any(Option::is_some).then(|| object(merged))
 }
 
-/// The same metadata with this number as [`VERSION_PROPERTY`].
+/// Returns a copy of `metadata` with [`VERSION_PROPERTY`] set to `version`.
 pub(crate) fn with_version(metadata: Option<&Json>, version: i32) -> Option<Json> {
     let number = object([("properties", object([(VERSION_PROPERTY, version.to_string().as_str().into())]))]);
     merge_metadata(&[metadata, Some(&number)])
 }
 
-/// The same metadata without [`VERSION_PROPERTY`].
+/// Returns a copy of `metadata` without [`VERSION_PROPERTY`].
 pub(crate) fn without_version(metadata: &Json) -> Json {
     let properties = members(metadata.get("properties")).filter(|(name, _)| *name != VERSION_PROPERTY);
     let properties = object(properties.map(|(name, value)| (name, value.clone())));
@@ -126,7 +129,7 @@ pub(crate) fn without_version(metadata: &Json) -> Json {
     object(others.map(|(name, value)| (name, value.clone())).chain([("properties", properties)]))
 }
 
-/// The same rule set without the rules of these names.
+/// Returns a copy of `rule_set` without the rules whose names are in `names`.
 pub(crate) fn without_rules(rule_set: &Json, names: &SortedSet<String>) -> Json {
     let remaining = |value: &Json| match value.as_array() {
         Some(rules) => {
@@ -138,7 +141,7 @@ pub(crate) fn without_rules(rule_set: &Json, names: &SortedSet<String>) -> Json 
     object(members(Some(rule_set)).map(|(name, value)| (name, remaining(value))))
 }
 
-/// Checks the rule set of a request, and gives it its stored spelling.
+/// Validates the structure of a request's rule set and returns the rule set in canonical form.
 pub(crate) fn rule_set(json: &Json) -> Result<Json, Problem> {
     let invalid = |why: String| Err(Problem::new(Code::InvalidRuleSet, format!("Invalid rule set: {why}.")));
     if json.as_object().is_none() {
@@ -166,7 +169,8 @@ pub(crate) fn rule_name(rule: &Json) -> &str {
     rule.get("name").and_then(Json::as_str).unwrap_or_default()
 }
 
-/// A rule of a later layer replaces the one of its name, and runs behind the others.
+/// Merges layers of rule sets. A rule in a later layer replaces an earlier rule of the same name, and is
+/// ordered after the remaining earlier rules. Returns `None` if all layers are `None`.
 pub(crate) fn merge_rule_sets(layers: &[Option<&Json>]) -> Option<Json> {
     let mut merged = SortedMap::new();
     for layer in layers.iter().flatten() {
@@ -187,7 +191,8 @@ pub(crate) fn merge_rule_sets(layers: &[Option<&Json>]) -> Option<Json> {
     layers.iter().any(Option::is_some).then_some(merged)
 }
 
-/// Clients differ in which defaults they send, so all are written out.
+/// Returns `rule` in canonical form, with all default fields explicit, because clients differ in which defaults
+/// they send.
 fn stored_rule(rule: &Json) -> Json {
     let defaults =
         [("kind", "TRANSFORM".into()), ("mode", "WRITEREAD".into()), ("disabled", Value::Bool(false).into())];

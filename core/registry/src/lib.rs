@@ -1,14 +1,15 @@
-//! Confluent's REST API for schema registries, as functions of a request and the registry's state.
+//! Implements Confluent's schema registry REST API as pure functions of a request and the registry's state.
 //!
-//! ```text
-//!  method, target, body ─▶ Request ─▶ Task, with a Catalog and the caller's Rights ─▶ Response
-//!                                       └─▶ Proposal ─▶ the coordinator ─▶ Proposal::respond ─▶ Response
-//! ```
+//! 1. [`RegistryRequest::parse`] turns the HTTP method, target and body into a request.
+//! 2. A [`RegistryTask`] evaluates the request against a `Catalog`, with the caller's [`SubjectPermissions`].
+//! 3. The task ends with a [`RegistryResponse`], or with a [`ChangeProposal`] for the coordinator.
+//! 4. [`ChangeProposal::respond`] turns the coordinator's reply into the response.
 //!
-//! The crate has no IO, clock or thread. The broker finds the leader, runs the task and commits the proposal.
+//! The crate uses no IO, clock or thread. The broker finds the leader, runs the task and commits the proposal.
 //!
-//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
-//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** Its items are public only so that Highwater's other crates can use them, and
+//! they change without notice. Rustdoc therefore hides them, unless `RUSTDOCFLAGS` contains
+//! `--cfg internal_docs`.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]

@@ -1,4 +1,5 @@
-//! `/subjects`, `/schemas` and `/contexts`: walks over many subjects, and leaves out those that the client may not read.
+//! Handles `/subjects`, `/schemas` and `/contexts`. A listing scans the catalog over several task steps, and
+//! omits the subjects that the client may not read.
 
 use crate::output::{Object, array, string};
 use crate::task::{Asked, Stage};
@@ -8,23 +9,24 @@ use highwater_schema::json::Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How many subjects one step looks at.
+/// The maximum number of subjects that one step of a listing scans in a range before it yields.
 const SUBJECTS_PER_STEP: usize = 256;
-/// In front of a prefix, this stands for every context.
+/// A `subjectPrefix` that starts with this wildcard matches subjects in every context.
 const ANY_CONTEXT: &str = ":*:";
 
+/// The kind of row that a listing returns.
 enum Rows {
     Subjects,
     Schemas,
-    /// With the context that was listed last.
+    /// Lists contexts. Holds the most recently listed context, so that each context appears only once.
     Contexts(Arc<str>),
 }
 
-/// Subjects that follow each other in the catalog.
+/// A range of consecutive subjects in the catalog's order.
 struct Span {
-    /// Where the next step begins.
+    /// The subject at which the next step resumes the scan (inclusive).
     next: Subject,
-    /// The first one behind them.
+    /// The exclusive end of the range, or `None` to scan to the end of the catalog.
     end: Option<Subject>,
 }
 
@@ -34,8 +36,9 @@ impl Span {
         Self { next: prefix.clone(), end: Some(end) }
     }
 
-    /// All subjects, the last span first. Lists are sorted by the names as clients write them, which puts the other contexts
-    /// among the default one's names.
+    /// Returns ranges that cover all subjects, in reverse scan order. Listings are sorted by qualified name as
+    /// clients write it, so the subjects of other contexts (`:.context:name`) sort in the middle of the default
+    /// context's subjects.
     fn all() -> Vec<Self> {
         let first = Subject::new(Subject::DEFAULT_CONTEXT, "");
         let qualified = Subject::new(Subject::DEFAULT_CONTEXT, ":.");
@@ -48,14 +51,17 @@ impl Span {
     }
 }
 
+/// A listing of subjects, schemas or contexts in progress: the scan position, the pagination state and the JSON
+/// array built so far.
 pub(crate) struct Listing {
     rows: Rows,
-    /// The context, and what names begin with.
+    /// The filter for subjects: the context to list, and the prefix that subject names must start with.
     prefix: Subject,
     is_in_any_context: bool,
-    /// With `aliases=true`, the aliases that have the prefix, by the subject that they stand for.
+    /// The aliases that match the prefix, as JSON strings, keyed by their target subject. Empty unless the
+    /// request has `aliases=true`.
     aliases: BTreeMap<Subject, Vec<String>>,
-    /// What is left to walk over, the last span first.
+    /// The subject ranges that remain to be scanned, as a stack: the last element is scanned next.
     spans: Vec<Span>,
     to_skip: usize,
     to_take: usize,
@@ -78,7 +84,7 @@ impl Listing {
         let filters_by_association = ["resourceType", "associationType", "lifecycle"]
             .iter()
             .any(|name| request.parameter(name).is_some());
-        // No subject has an association here.
+        // This registry does not support associations, so no subject matches such a filter.
         if filters_by_association
             && !request.parameters("lifecycle").any(|name| name.eq_ignore_ascii_case("NONE"))
         {
@@ -134,6 +140,8 @@ impl Listing {
         Problem::new(Code::TooLarge, message)
     }
 
+    /// Scans the next batch of subjects. Returns the response if the scan is complete, and otherwise the
+    /// listing to resume.
     pub(crate) fn step(mut self, asked: &Asked) -> Result<Stage, Problem> {
         while let Some(Span { next, end }) = self.spans.pop() {
             for (count, (subject, versions)) in asked.catalog.subjects_from(&next).enumerate() {
@@ -205,7 +213,8 @@ impl Listing {
         self.add(|| string(context))
     }
 
-    /// Adds a row, if it lies on the page.
+    /// Appends a row to the response if the row is within the requested `offset` and `limit`. Fails if the
+    /// response grows too large.
     fn add(&mut self, row: impl FnOnce() -> String) -> Result<(), Problem> {
         if self.to_skip > 0 {
             self.to_skip -= 1;

@@ -1,4 +1,4 @@
-//! Finds the version that has a client's schema, in the same words or in equivalent ones.
+//! Finds the version of a subject whose schema is identical or equivalent to a submitted schema.
 
 use crate::body::Submitted;
 use crate::candidate::{Candidate, Contract};
@@ -9,10 +9,11 @@ use crate::{Code, Problem, Response, contracts};
 use highwater_core::coordinator::schemas::{StoredSchema, Subject, Version};
 use highwater_schema::Schema;
 
-/// How much text one search may read. A single schema with its references has less.
+/// The maximum number of bytes of schema text that one search may read. This exceeds the size of any single
+/// schema with its references.
 const SEARCH_BYTES_MAX: usize = 64 << 20;
 
-/// One schema that is looked for in one subject.
+/// A search for one schema among the versions of one subject, with a limit on the bytes that it reads.
 pub(crate) struct Search<'a> {
     asked: &'a Asked,
     subject: &'a Subject,
@@ -24,6 +25,8 @@ pub(crate) struct Search<'a> {
 }
 
 impl Asked {
+    /// Handles `POST /subjects/{subject}`: responds with the subject's version that matches the schema in the
+    /// request body.
     pub(crate) fn look_up(&self, subject: &Subject) -> Result<Response, Problem> {
         let subject = &self.in_any_context(subject);
         let submitted = Submitted::parse(&self.request.body)?;
@@ -63,7 +66,8 @@ impl Asked {
 }
 
 impl Search<'_> {
-    /// An equal version comes before all that are only equivalent.
+    /// Returns the newest version that matches the schema. An identical version takes precedence over versions
+    /// that are only equivalent.
     pub(crate) fn newest(
         mut self,
         submitted: &Submitted,
@@ -72,7 +76,8 @@ impl Search<'_> {
         let catalog = &self.asked.catalog;
         let subject = self.subject;
         let counts = |found: &(i32, Version)| with_deleted || !found.1.is_deleted;
-        // Inherited metadata are the latest version's with its number, so that one is equal.
+        // Inherited metadata is the latest version's metadata without its version number, so the latest version
+        // counts as identical.
         let inherits = submitted.metadata.is_none() && self.contract.metadata.is_some();
         if inherits
             && self.asked.latest_schema(subject)?.is_some_and(contracts::is_numbered)
@@ -95,7 +100,8 @@ impl Search<'_> {
         self.first(alike.filter_map(version))
     }
 
-    /// This version, if it has the schema.
+    /// Returns the selected version if it matches the searched schema, and `None` if it differs or does not
+    /// exist.
     pub(crate) fn version(mut self, which: Which) -> Result<Option<(i32, Version)>, Problem> {
         self.first(self.asked.find_version(self.subject, which, false).ok())
     }
@@ -114,7 +120,9 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// A client need not know the number in a version's metadata. If it names one, that must be the version's.
+    /// Whether version `number`, whose schema is `stored`, has the searched metadata and rule set. The client
+    /// may omit the version number property from the metadata. If the client includes the property, it must
+    /// match the version.
     fn has_contract(&self, number: i32, stored: &StoredSchema) -> bool {
         let metadata = contracts::stored(stored.metadata.as_ref());
         let wanted = self.contract.metadata.as_ref();
@@ -131,7 +139,7 @@ impl Search<'_> {
 
     fn has_schema(&mut self, stored: &StoredSchema) -> Result<bool, Problem> {
         let has_references = stored.references == self.wanted.references;
-        // Java's serializer for Avro sends no references, and writes their types out.
+        // The Java Avro serializer sends no references, and inlines the referenced types instead.
         let may_be_written_out = self.wanted.references.is_empty();
         if stored.kind != self.wanted.kind || !(has_references || may_be_written_out) {
             return Ok(false);

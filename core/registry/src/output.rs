@@ -1,4 +1,4 @@
-//! Responses, and the JSON in them.
+//! The registry's HTTP response type, and helpers that write its JSON body.
 
 use crate::Code;
 use bytes::Bytes;
@@ -7,21 +7,23 @@ use highwater_schema::format_guid;
 use highwater_schema::json::write_string;
 use std::fmt::{Display, Write};
 
-/// The longest response. A longer listing is refused, and has to be read in pages.
+/// The maximum size of a response body. A larger listing is rejected, and the client has to paginate.
 pub const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
-/// An HTTP response.
+/// An HTTP response of the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     pub status: u16,
-    /// JSON, or the text of a schema.
+    /// The response body: JSON, or the plain text of a schema.
     pub body: Bytes,
-    /// Set if the response says what an id means, and so never goes out of date: whoever may describe this topic may see it.
+    /// Set if the response resolves a schema id or GUID, and therefore never becomes stale. The broker may
+    /// cache such a response and serve it to any client with `Describe` permission on this topic.
     pub lasting_for: Option<String>,
 }
 
 impl Response {
-    /// Whether nothing was changed for a reason that passes, so that the same request may be sent again.
+    /// Whether the request failed for a transient reason (no leader, or busy) without changing anything, so
+    /// that the same request can be retried.
     pub fn is_worth_repeating(&self) -> bool {
         let has_code =
             |code: Code| self.body.starts_with(format!("{{\"error_code\":{},", code as i32).as_bytes());
@@ -33,7 +35,7 @@ impl Response {
     }
 }
 
-/// Writes a JSON object.
+/// A builder that serializes a JSON object into a string, field by field.
 pub(crate) struct Object(String);
 
 impl Object {
@@ -41,7 +43,8 @@ impl Object {
         Self("{".to_owned())
     }
 
-    /// Begins with what a version has beside its id and its schema.
+    /// Starts an object that describes a subject version, with the fields `subject`, `version`, `ts` and
+    /// `deleted`. The caller adds the id and the schema.
     pub(crate) fn version(subject: &Subject, (number, version): (i32, Version)) -> Self {
         let named = Self::new().text("subject", &subject.to_string()).value("version", number);
         named.value("ts", version.registered.0).value("deleted", version.is_deleted)
@@ -55,21 +58,22 @@ impl Object {
         self.0.push(':');
     }
 
-    /// Adds a string.
+    /// Adds a field with a string value, which is quoted and escaped.
     pub(crate) fn text(mut self, key: &str, text: &str) -> Self {
         self.key(key);
         write_string(&mut self.0, text);
         self
     }
 
-    /// Adds a number, a boolean, or what is JSON already.
+    /// Adds a field whose value is written verbatim: a number, a boolean, or serialized JSON.
     pub(crate) fn value(mut self, key: &str, json: impl Display) -> Self {
         self.key(key);
-        write!(self.0, "{json}").expect("a string takes all text");
+        write!(self.0, "{json}").expect("writing to a String cannot fail");
         self
     }
 
-    /// Adds the fields of a schema. `text` is its stored text, or that in the format that the client asks for.
+    /// Adds the fields that describe `schema`. `text` is the schema's stored text, or that text converted to
+    /// the format that the client requested.
     pub(crate) fn schema(self, schema: &StoredSchema, text: &str) -> Self {
         let mut object = self.text("guid", &format_guid(&schema.guid)).text("schemaType", &schema.kind);
         if !schema.references.is_empty() {
@@ -94,18 +98,18 @@ impl Object {
     }
 }
 
-/// An array of numbers, or of what is JSON already.
+/// Serializes a JSON array. The items are written verbatim, so they must be numbers or serialized JSON.
 pub(crate) fn array(items: impl IntoIterator<Item = impl Display>) -> String {
     let mut json = "[".to_owned();
     for item in items {
         let comma = if json.len() > 1 { "," } else { "" };
-        write!(json, "{comma}{item}").expect("a string takes all text");
+        write!(json, "{comma}{item}").expect("writing to a String cannot fail");
     }
     json.push(']');
     json
 }
 
-/// A JSON string.
+/// Serializes `text` as a quoted and escaped JSON string.
 pub(crate) fn string(text: &str) -> String {
     let mut json = String::new();
     write_string(&mut json, text);

@@ -1,4 +1,5 @@
-//! A stored schema as the parameters `format`, `referenceFormat` and `findTags` ask for it.
+//! Renders a stored schema for a response, according to the query parameters `format`, `referenceFormat` and
+//! `findTags`.
 
 use crate::Problem;
 use crate::output::Object;
@@ -9,7 +10,8 @@ use highwater_schema::Format;
 use std::borrow::Cow;
 
 impl Asked {
-    /// Clients ask for a format before they know the kind, so one that the kind lacks gives the stored text.
+    /// Returns the schema's text in the format that the `format` parameter requests. Clients request a format
+    /// before they know the schema type, so a format that the type does not support yields the stored text.
     pub(crate) fn formatted<'a>(
         &self,
         context: &str,
@@ -21,7 +23,7 @@ impl Asked {
         }
     }
 
-    /// A version with its schema, but without its id.
+    /// Renders a subject version and its schema as an unfinished JSON object, without the schema id.
     pub(crate) fn presented(
         &self,
         subject: &Subject,

@@ -1,4 +1,4 @@
-//! Refusals, with the numbers by which Confluent's clients tell them apart.
+//! The errors of the REST API, with the numeric codes by which Confluent's clients distinguish them.
 
 use crate::Response;
 use crate::output::Object;
@@ -6,7 +6,7 @@ use highwater_core::coordinator::schemas::{SchemaRefusal, Subject};
 use highwater_schema::Invalid;
 use highwater_schema::json::shortened;
 
-/// The `error_code` of a refusal. Its first three digits are the HTTP status.
+/// The `error_code` of an error response. Its first three digits are the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     BadRequest = 400,
@@ -43,17 +43,17 @@ pub enum Code {
     NoLeader = 50004,
 }
 
-/// Why a request is refused.
+/// An error of the registry's REST API, which converts into an HTTP error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// For programs.
+    /// The machine-readable error code, which also determines the HTTP status.
     pub code: Code,
-    /// For people.
+    /// The human-readable error message that is sent to the client.
     pub message: String,
 }
 
 impl Problem {
-    /// A refusal with this code and message.
+    /// Creates an error with the given code and message.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
@@ -70,12 +70,14 @@ impl Problem {
         Self::new(Code::VersionNotFound, format!("Version {version} not found in subject '{subject}'."))
     }
 
-    /// A version whose schema is missing. Only a damaged disk leaves one.
+    /// Creates the error for a version whose schema `id` is missing from the catalog. Only disk corruption can
+    /// cause this.
     pub(crate) fn lost(id: i32) -> Self {
         Self::new(Code::Internal, format!("Schema {id} is lost: its record in __schemas is damaged."))
     }
 
-    /// What the coordinator's refusal means for a change of this subject or context.
+    /// Converts the coordinator's rejection of a change into an API error. `scope` is the subject or context
+    /// that the change targeted.
     pub(crate) fn of_refusal(refusal: SchemaRefusal, scope: &Subject) -> Self {
         use SchemaRefusal as R;
         let named = if scope.is_context() {
@@ -155,12 +157,12 @@ impl Problem {
         Self::new(code, message)
     }
 
-    /// The node has no memory for another request.
+    /// Creates the error for a request that the node rejects because it has no memory for another one.
     pub fn busy() -> Self {
         Self::new(Code::Busy, "The schema registry has too many requests under way: try again.")
     }
 
-    /// A change may have been made or not.
+    /// Creates the error for a change whose outcome is unknown: the leader may or may not have applied it.
     pub fn unconfirmed() -> Self {
         let message = "The registry's leader has not confirmed the change. Check whether it was made before you send it again.";
         Self::new(Code::Unconfirmed, message)

@@ -1,14 +1,17 @@
-//! A change on its way to the coordinator, and the response that follows from the coordinator's answer.
+//! A change that a task proposes to the coordinator, and the conversion of the coordinator's reply into an HTTP
+//! response.
 
 use crate::output::{Object, array};
 use crate::{Problem, Response, settings};
 use highwater_core::coordinator::schemas::{Change, Changed, Registration, SchemaRefusal, StoredSchema};
 
-/// A change that the client may make, and that has passed the checks that need a schema language.
+/// An authorized change to the registry that awaits the coordinator's decision. The change has passed all
+/// checks that require parsing a schema.
 #[derive(Debug)]
 pub struct Proposal {
     change: Change,
-    /// What the response has from the task: a new schema's text in the client's format, or the JSON of what is cleared.
+    /// Text that the task prepared for the success response: a new schema in the client's requested format, or
+    /// the JSON of the cleared settings or mode. Empty for other changes.
     shown: String,
 }
 
@@ -25,17 +28,17 @@ impl Proposal {
         Self { change: Change::Register(Box::new(registration)), shown }
     }
 
-    /// The response to a registration, whether the version is new or not.
+    /// Builds the response to a successful registration, whether the version is new or already existed.
     pub(crate) fn registered(id: i32, version: i32, schema: &StoredSchema, text: &str) -> Response {
         Response::ok(Object::new().value("id", id).value("version", version).schema(schema, text).finish())
     }
 
-    /// What the coordinator is asked for.
+    /// Returns the change to submit to the coordinator.
     pub const fn change(&self) -> &Change {
         &self.change
     }
 
-    /// The response to the coordinator's answer.
+    /// Builds the HTTP response from the coordinator's reply to this proposal.
     pub fn respond(&self, answer: Result<Changed, SchemaRefusal>) -> Response {
         let changed = match answer {
             Ok(changed) => changed,

@@ -1,4 +1,4 @@
-//! Registers, imports and checks a schema.
+//! Handles the registration and import of schemas, and compatibility check requests.
 
 use crate::body::Submitted;
 use crate::candidate::{ADDITIONS, Candidate, Contract};
@@ -15,6 +15,8 @@ use highwater_schema::{format_guid, limits};
 use std::sync::Arc;
 
 impl Asked {
+    /// Starts a compatibility check of the submitted schema, without registering it. `selector` names the
+    /// version to compare with; with `None`, the subject's compatibility level decides.
     pub(crate) fn check(&self, subject: Subject, which: Option<Which>) -> Result<Stage, Problem> {
         let submitted = Submitted::parse(&self.request.body)?;
         submitted.tags.refuse()?;
@@ -29,7 +31,8 @@ impl Asked {
         };
         let validated = |candidate| self.validate(&subject, &candidate, &basis.settings).map(|()| candidate);
         let candidate = match self.candidate(&subject, &submitted).and_then(validated) {
-            // Confluent's build plug-ins print the messages of a verbose check, and expect this one among them.
+            // Confluent's build plug-ins print the messages of a verbose check, and expect an invalid schema to
+            // be reported there.
             Err(problem) if problem.code == Code::InvalidSchema && self.request.flag("verbose") => {
                 return Ok(self.verdict(&[problem.message]).into());
             }
@@ -39,6 +42,9 @@ impl Asked {
         self.compare(subject, candidate, &contract, earlier, Purpose::Check)
     }
 
+    /// Registers `submitted` under `subject`. Responds at once if a matching version exists. Otherwise
+    /// validates the schema and starts the compatibility check that precedes the proposal. An import skips
+    /// both.
     pub(crate) fn register(&self, subject: Subject, mut submitted: Submitted) -> Result<Stage, Problem> {
         let refused = |refusal| Problem::of_refusal(refusal, &subject);
         subject.validate().map_err(|why| refused(SchemaRefusal::InvalidSubject(why)))?;
@@ -46,7 +52,7 @@ impl Asked {
             return Ok(self.import(subject, &submitted)?.into());
         }
         let latest = self.latest_schema(&subject)?;
-        // A request without a schema gives the latest one new metadata or rules.
+        // A request without schema text registers the latest schema again with new metadata or rules.
         if submitted.text.is_none()
             && let Some(latest) = latest
         {
@@ -77,9 +83,11 @@ impl Asked {
         self.compare(subject, candidate, &contract, basis.earlier, Purpose::Register(proposal))
     }
 
-    /// Stores another registry's schema, whether it is valid here or not: records name it by its id and its GUID.
+    /// Proposes to store a schema from another registry, even if the schema is invalid in this one, because
+    /// existing records refer to it by id and GUID.
     fn import(&self, subject: Subject, submitted: &Submitted) -> Result<Proposal, Problem> {
-        // Whoever chooses ids can use them up for everybody.
+        // A client that chooses ids can exhaust them for all clients, so importing requires a cluster
+        // permission.
         self.demand_on_cluster(Operation::AlterConfigs)?;
         submitted.tags.refuse()?;
         let references = self.settled_references(&subject.context, &submitted.references)?;
@@ -119,7 +127,8 @@ impl Asked {
         ))
     }
 
-    /// The version that has all that a registration asks for.
+    /// Returns an existing version that already satisfies the registration, or `None` if a new version is
+    /// needed.
     fn registered(
         &self,
         subject: &Subject,
@@ -127,7 +136,7 @@ impl Asked {
         submitted: &Submitted,
         completed: &Contract,
     ) -> Result<Option<(i32, Version)>, Problem> {
-        // A search hashes the whole text, which a first version can spare.
+        // A search hashes the entire schema text, which is unnecessary for a subject's first version.
         let Some(latest) = self.latest_schema(subject)? else { return Ok(None) };
         let as_sent = Contract::as_sent(submitted);
         let settings = self.catalog.settings(subject);
@@ -138,11 +147,13 @@ impl Asked {
             let search = self.search(subject, candidate, contract);
             let found = match submitted.version {
                 0 => search.newest(submitted, false)?,
-                // What has to be completed first asks for a version with a number.
+                // If the contract includes inherited or configured parts, -1 requires a version that has the
+                // version number property.
                 -1 if *contract != as_sent && !contracts::is_numbered(latest) => None,
                 -1 => search.version(Which::Latest)?,
                 number if submitted.id.is_some() => search.version(Which::Number(number))?,
-                // A number alone asks for a new version, on the condition that nobody else has added it.
+                // A version number without an id requests a new version, on condition that no other client has
+                // added that version.
                 _ => None,
             };
             if found.is_some_and(|(_, version)| submitted.id.is_none_or(|id| id == version.id)) {
@@ -177,7 +188,9 @@ impl Asked {
         }
     }
 
-    /// With the setting `compatibilityGroup`, only the versions count that agree with the new one in that property.
+    /// Applies the setting `compatibilityGroup`, which names a metadata property: retains only the `earlier`
+    /// versions whose value of that property equals the value in `metadata`. Without the setting, returns all
+    /// versions.
     fn in_group(
         &self,
         subject: &Subject,

@@ -1,4 +1,4 @@
-//! From a method and a target to a route with its parameters.
+//! Parses an HTTP method and request target into a route and its parameters.
 
 use crate::body::Submitted;
 use crate::output::{Object, array};
@@ -8,31 +8,33 @@ use highwater_core::coordinator::schemas::Subject;
 use highwater_schema::json::shortened;
 use highwater_schema::{Kind, parse_guid};
 
-/// The longest body: the longest schema, with room for the escapes of JSON.
+/// The maximum size of a request body: the largest allowed schema, plus headroom for JSON escapes.
 pub const BODY_BYTES_MAX: usize = 8 << 20;
-/// The longest path with its query.
+/// The maximum length of a request target (path and query).
 const TARGET_BYTES_MAX: usize = 16 << 10;
 
-/// A call of the REST API whose route exists.
+/// A request to the registry's REST API that matched a route.
 #[derive(Debug)]
 pub struct Request {
     pub(crate) route: Route,
-    /// The context of names that have none: that of `/contexts/C/...`.
+    /// The context from a `/contexts/C/...` path prefix, if any. It applies to subject names that do not
+    /// specify a context.
     pub(crate) context: Option<String>,
     query: Vec<(String, String)>,
     pub(crate) body: Bytes,
 }
 
-/// A version as a path names it.
+/// A subject version as selected in a request path: `latest` or a version number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Which {
     Latest,
     Number(i32),
 }
 
+/// An endpoint of the REST API, with the parameters from its path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// An answer that no state decides.
+    /// A route whose response does not depend on the registry's state. Holds the response body.
     Fixed(String),
     ClusterId,
     MaxIds,
@@ -66,7 +68,8 @@ pub(crate) enum Route {
 }
 
 impl Request {
-    /// Finds the route. The body is not looked at yet.
+    /// Matches the method and target to a route, and decodes the query. Checks the size of the body, but does
+    /// not parse it yet.
     pub fn parse(method: &str, target: &str, body: Bytes) -> Result<Self, Problem> {
         if body.len() > BODY_BYTES_MAX {
             return Err(Self::body_too_large());
@@ -105,22 +108,24 @@ impl Request {
         Ok(Self { route, context, query, body })
     }
 
-    /// The refusal of a body beyond [`BODY_BYTES_MAX`].
+    /// Returns the error for a body larger than [`BODY_BYTES_MAX`].
     pub fn body_too_large() -> Problem {
         Problem::new(Code::BodyTooLarge, format!("A request may have {BODY_BYTES_MAX} bytes."))
     }
 
-    /// The response, if it needs neither state nor rights.
+    /// Returns the response if the route needs neither registry state nor authorization, and `None` otherwise.
     pub fn fixed_response(&self) -> Option<Response> {
         if let Route::Fixed(body) = &self.route { Some(Response::ok(body)) } else { None }
     }
 
-    /// Whether it asks for the cluster's id, which the registry's state lacks.
+    /// Whether the request queries the cluster id. The registry's state does not contain that id, so the caller
+    /// passes it to `cluster_id_response`.
     pub const fn asks_for_cluster(&self) -> bool {
         matches!(self.route, Route::ClusterId)
     }
 
-    /// The response to that. The registry has the name that Confluent's has by default.
+    /// Builds the response to `GET /v1/metadata/id`. The registry reports Confluent's default name,
+    /// `schema-registry`.
     pub fn cluster_response(cluster_id: Option<&str>) -> Response {
         let clusters = Object::new()
             .text("kafka-cluster", cluster_id.unwrap_or_default())
@@ -129,13 +134,14 @@ impl Request {
         Response::ok(Object::new().text("id", "").value("scope", scope.finish()).finish())
     }
 
-    /// Whether it may change the registry.
+    /// Whether the request may modify the registry.
     pub fn is_write(&self) -> bool {
         matches!(self.route, Route::Register(_)) || !self.is_repeatable()
     }
 
-    /// Whether it may be sent again when nobody knows what became of it. A second deletion of `latest` would take another version,
-    /// and a late copy of a setting would undo a newer one.
+    /// Whether the request can safely be retried when its outcome is unknown. For example, a second deletion of
+    /// `latest` would delete another version, and a delayed duplicate of a settings update would overwrite a
+    /// newer update.
     pub fn is_repeatable(&self) -> bool {
         if let Route::Register(_) = self.route {
             return Submitted::parse(&self.body).ok().is_none_or(|submitted| submitted.is_repeatable());
@@ -152,12 +158,13 @@ impl Request {
         )
     }
 
-    /// Whether it asks what an id means. A leader without a lease may answer, if it knows the id.
+    /// Whether the request fetches a schema by id or GUID. A leader without a lease may serve such a request if
+    /// it knows the id.
     pub const fn is_by_id(&self) -> bool {
         matches!(self.route, Route::Schema(_) | Route::SchemaText(_) | Route::Guid(_))
     }
 
-    /// Whether it parses or lists.
+    /// Whether the request may be expensive, because it can involve parsing a schema or building a listing.
     pub(crate) fn is_costly(&self) -> bool {
         let is_one_look_up = self.is_by_id()
             || matches!(
@@ -168,7 +175,7 @@ impl Request {
         !is_one_look_up || has_format || self.parameter("findTags").is_some()
     }
 
-    /// Reads a subject that a parameter names.
+    /// Parses a subject name from a query parameter. An unqualified name belongs to the request's context.
     pub(crate) fn subject(&self, text: &str) -> Subject {
         Subject::parse_in(self.context.as_deref().unwrap_or(Subject::DEFAULT_CONTEXT), text)
     }
@@ -181,12 +188,14 @@ impl Request {
         self.parameters(name).next()
     }
 
-    /// Python writes `True`. As in Java, any other word is false.
+    /// Whether the query parameter `name` is `true`, ignoring case because Python clients send `True`. As in
+    /// Java, any other value is false.
     pub(crate) fn flag(&self, name: &str) -> bool {
         self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// How many items of a listing to skip, and how many to take then. A limit below 1 is none.
+    /// Returns the pagination parameters: the number of items to skip, and the maximum number to return. A
+    /// `limit` that is absent or below 1 means no limit.
     pub(crate) fn page(&self) -> Result<(usize, usize), Problem> {
         let number = |name: &str| match self.parameter(name).filter(|text| !text.is_empty()) {
             None => Ok(0),
@@ -199,7 +208,7 @@ impl Request {
         Ok((number("offset")?, if limit == 0 { usize::MAX } else { limit }))
     }
 
-    /// The page of these items that the client asks for.
+    /// Builds a JSON array response from the part of `items` that the `offset` and `limit` parameters select.
     pub(crate) fn paged(
         &self,
         items: impl IntoIterator<Item = impl std::fmt::Display>,
@@ -209,6 +218,8 @@ impl Request {
     }
 }
 
+/// Returns the route for `method` and the path `segments`, or `None` if no route matches. Unqualified subject
+/// names belong to `context`.
 fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>, Problem> {
     let subject = |text: &str| Subject::parse_in(context, text);
     let scope = |rest: &[&str]| subject(rest.first().unwrap_or(&""));
@@ -217,7 +228,8 @@ fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>
         ("GET", ["schemas", "types"]) => {
             Route::Fixed(array(Kind::ALL.map(|kind| output::string(kind.name()))))
         }
-        // Confluent's serializers ask this first. Without associations they name subjects after topics.
+        // Confluent's serializers send this query first. If there are no associations, they derive subject
+        // names from topic names.
         ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Fixed("[]".to_owned()),
         (_, [feature @ ("associations" | "exporters" | "dek-registry"), ..]) => {
             let message = format!(
@@ -275,7 +287,7 @@ fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>
     }))
 }
 
-/// People write a context as `c`, `.c` or `:.c:`.
+/// Converts a context name to the form `.c`. Users may write `c`, `.c` or `:.c:`.
 fn context_name(text: &str) -> String {
     let name = text.trim_matches(':');
     format!(".{}", name.strip_prefix('.').unwrap_or(name))
@@ -314,7 +326,7 @@ fn which(text: &str) -> Result<Which, Problem> {
     }
 }
 
-/// Undoes percent-encoding.
+/// Decodes percent-encoded text. Fails if an escape is malformed or the result is not UTF-8.
 fn decode(text: &str) -> Result<String, Problem> {
     let malformed = || {
         let message =

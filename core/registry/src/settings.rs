@@ -1,4 +1,4 @@
-//! `/config` and `/mode`, of a subject or of a whole context.
+//! Handles the `/config` and `/mode` routes. Their scope is either one subject or an entire context.
 
 use crate::body::{Body, wrong_type};
 use crate::output::{Object, array, string};
@@ -8,7 +8,7 @@ use highwater_core::coordinator::schemas::{Change, Compatibility, Mode, Settings
 use highwater_core::security::{Operation, Resource};
 use highwater_schema::json::{Json, shortened};
 
-/// What a setting holds.
+/// The type of value that a registry setting accepts.
 #[derive(Clone, Copy)]
 enum Shape {
     Text,
@@ -18,7 +18,7 @@ enum Shape {
     RuleSet,
 }
 
-/// The settings beside the level.
+/// The name and value type of each setting other than the compatibility level.
 const OTHERS: [(&str, Shape); 12] = [
     ("alias", Shape::Text),
     ("aliasForDeks", Shape::Text),
@@ -58,7 +58,9 @@ impl Asked {
         Response::ok(describe(object, shown))
     }
 
-    /// Begins a response. An import asks which of its fields are inherited, so that they are inherited in the copy, too.
+    /// Starts the JSON object of a response. With `listInherited=true`, the object lists `names` as the
+    /// inherited fields. An import requests this list so that the same fields are inherited in the target
+    /// registry.
     fn naming_inherited<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Object {
         if !self.request.flag("listInherited") {
             return Object::new();
@@ -69,7 +71,7 @@ impl Asked {
     pub(crate) fn update_settings(&self, scope: &Subject) -> Result<Proposal, Problem> {
         self.demand_to_alter(scope)?;
         let body = Body::parse(&self.request.body)?;
-        // People send back what they have read, and there the level has another name.
+        // Users may send back the body of a GET response, where the level is named `compatibilityLevel`.
         let name = body.text("compatibility")?.or(body.text("compatibilityLevel")?);
         let mut update = Settings { level: name.map(level).transpose()?, ..Settings::default() };
         for (name, shape) in OTHERS {
@@ -116,7 +118,7 @@ impl Asked {
     pub(crate) fn set_mode(&self, scope: &Subject) -> Result<Proposal, Problem> {
         self.demand_to_alter(scope)?;
         let body = Body::parse(&self.request.body)?;
-        // A body with other fields only is more likely a typing mistake than an order to clear.
+        // A non-empty body without `mode` is more likely a typo than a request to clear the mode.
         if body.is_null("mode") || body.is_empty() {
             return Ok(Proposal::clear(Change::DeleteMode(scope.clone(), Vec::new()), describe_mode(None)));
         }
@@ -130,7 +132,7 @@ impl Asked {
                 )
             })?;
         if mode == Mode::Forward && !is_global(scope) {
-            // Confluent's tests of its API compare this message.
+            // Confluent's API tests compare this exact message.
             return Err(Problem::new(Code::InvalidMode, "Forward mode only supported on global level"));
         }
         Ok(Proposal::new(Change::SetMode {
@@ -150,7 +152,8 @@ impl Asked {
         Ok(Proposal::clear(Change::DeleteMode(scope.clone(), subjects), describe_mode(before)))
     }
 
-    /// Those of `all` that `recursive=true` clears together with their context. The client needs the right on each.
+    /// Returns the subjects among `configured_scopes` that `recursive=true` clears together with the context
+    /// `scope`. Fails unless the client has `AlterConfigs` permission on each subject's topic.
     fn cleared_with<'a>(
         &self,
         scope: &Subject,
@@ -162,7 +165,7 @@ impl Asked {
         let subjects =
             Vec::from_iter(all.filter(|other| other.context == scope.context && *other != scope).cloned());
         for subject in &subjects {
-            // The client may not be allowed to learn the name.
+            // The error message omits the subject's name, which the client may not be authorized to see.
             self.demand_on(Operation::AlterConfigs, Resource::topic(subject.topic()), &|| {
                 "recursive=true needs the alter-configs permission on the topic of each subject that it clears.".to_owned()
             })?;
@@ -170,7 +173,8 @@ impl Asked {
         Ok(subjects)
     }
 
-    /// A context exists while it has subjects, so there is nothing to delete. Its ids stay taken.
+    /// Handles the deletion of a context, which fails if the context still has subjects. A context exists only
+    /// while it has subjects, so nothing is actually deleted, and its schema ids remain reserved.
     pub(crate) fn delete_context(&self, context: &Subject) -> Result<Response, Problem> {
         self.demand_to_alter(context)?;
         let first = self.catalog.subjects_from(context).next();
@@ -241,7 +245,8 @@ fn describe(object: Object, settings: &Settings) -> String {
     with_others(object.text("compatibilityLevel", settings.level.unwrap_or_default().name()), settings)
 }
 
-/// The response to a change names the level as the request does.
+/// Serializes the response to a settings update. Like the request, this response names the level
+/// `compatibility` rather than `compatibilityLevel`.
 pub(crate) fn describe_update(update: &Settings) -> String {
     match update.level {
         Some(level) => with_others(Object::new().text("compatibility", level.name()), update),

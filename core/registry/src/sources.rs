@@ -1,4 +1,5 @@
-//! Follows references, and parses a schema together with all that it uses.
+//! Resolves and authorizes schema references, and parses a schema together with all schemas that it references
+//! transitively.
 
 use crate::Problem;
 use crate::request::Route;
@@ -11,19 +12,22 @@ use highwater_schema::{Schema, Source, limits};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How many versions a request may search for readable ones that import its references.
+/// The maximum number of versions that one search visits to find a readable schema that references a given
+/// version.
 const IMPORTERS_MAX: usize = 1_000_000;
 
-/// The direct and indirect references of one schema.
+/// Collects the texts of a schema's direct and transitive references.
 struct Sources<'a> {
     catalog: &'a Catalog,
-    /// Each comes behind those that it uses.
+    /// The referenced schemas collected so far, in dependency order: each follows the schemas that it
+    /// references.
     found: Vec<Source<'a>>,
     names: SortedSet<&'a str>,
 }
 
 impl<'a> Sources<'a> {
-    /// The first reference of a name counts. That also ends cycles, and the limit bounds the depth.
+    /// Collects the schemas that `references` point to, depth first. Only the first reference with a given name
+    /// is followed, which also breaks cycles. The limit on the number of references bounds the recursion depth.
     fn follow(&mut self, context: &str, references: &'a [Reference]) -> Result<(), Problem> {
         for reference in references {
             if !self.names.insert(&reference.name) {
@@ -47,7 +51,7 @@ impl<'a> Sources<'a> {
     }
 }
 
-/// The texts that these references lead to, directly or not.
+/// Returns the texts of the schemas that `references` point to, directly or transitively, in dependency order.
 pub(crate) fn sources_of<'a>(
     catalog: &'a Catalog,
     context: &str,
@@ -66,7 +70,7 @@ pub(crate) fn missing(reference: &Reference) -> Problem {
     ))
 }
 
-/// Parses a schema of the catalog.
+/// Parses a schema stored in the catalog, together with its references.
 pub(crate) fn parse_stored(
     catalog: &Catalog,
     context: &str,
@@ -77,7 +81,8 @@ pub(crate) fn parse_stored(
 }
 
 impl Asked {
-    /// Checks that the client may read what it references, and that it exists. Puts numbers in the place of -1, the latest.
+    /// Returns `references` with each version -1 (latest) replaced by the actual number. Fails if a referenced
+    /// version does not exist or the client may not read it.
     pub(crate) fn settled_references(
         &self,
         context: &str,
@@ -97,13 +102,15 @@ impl Asked {
         Ok(references)
     }
 
-    /// The texts that a client's schema uses. Messages quote them, so the client must be allowed to read all of them.
+    /// Returns the texts of all schemas that a submitted schema references, directly or transitively. Error
+    /// messages quote these texts, so the call fails unless the client may read all of them.
     pub(crate) fn readable_sources<'a>(
         &'a self,
         context: &str,
         references: &'a [Reference],
     ) -> Result<Vec<Source<'a>>, Problem> {
-        // The parser skips a second reference of one name. This walk must not: whoever registers may read all that it reaches.
+        // The parser skips a second reference with the same name. This traversal must not, because a client
+        // that registers a schema gains read access to everything that the schema references.
         let mut seen = BTreeSet::new();
         let mut tries = IMPORTERS_MAX;
         let mut waiting = vec![(Arc::<str>::from(context), references)];
@@ -121,7 +128,9 @@ impl Asked {
         sources_of(&self.catalog, context, references)
     }
 
-    /// A look-up or a check stores nothing, so it may use each version that the client can read.
+    /// Checks that the client may reference version `number` of `subject`, which normally requires `Describe`
+    /// permission. A lookup or compatibility check stores nothing, so it may also use a version that a readable
+    /// schema references.
     fn demand_reference(&self, subject: &Subject, number: i32, tries: &mut usize) -> Result<(), Problem> {
         let only_reads = matches!(self.request.route, Route::LookUp(_) | Route::Check(..));
         if only_reads && !self.shows(subject) && self.has_readable_importer(subject, number, tries) {
@@ -130,9 +139,11 @@ impl Asked {
         self.demand(Operation::Describe, subject)
     }
 
-    /// Whether a schema that the client may read references this version, directly or not.
+    /// Whether a schema that the client may read references version `number` of `subject`, directly or
+    /// transitively.
     ///
-    /// That gives nobody a way to other schemas: to register a reference, one needs the right on its subject.
+    /// A client cannot exploit this to read other schemas, because registering a reference requires permission
+    /// on the referenced subject.
     pub(crate) fn is_imported_by_readable(&self, subject: &Subject, number: i32) -> bool {
         let mut tries = IMPORTERS_MAX;
         self.has_readable_importer(subject, number, &mut tries)

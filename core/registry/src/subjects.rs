@@ -1,4 +1,5 @@
-//! Reads and deletes the versions of one subject. The client's right on the subject is checked before.
+//! Reads and deletes the versions of one subject. Callers have already checked the client's permission on the
+//! subject.
 
 use crate::request::Which;
 use crate::task::Asked;
@@ -44,7 +45,8 @@ impl Asked {
         self.request.paged(visible.map(|id| id.number))
     }
 
-    /// The latest version whose metadata have all the properties that `key` and `value` name.
+    /// Responds with the latest version whose metadata contains all properties given by the `key` and `value`
+    /// query parameters.
     pub(crate) fn by_metadata(&self, subject: &Subject) -> Result<Response, Problem> {
         let versions = self.listed(subject, self.request.flag("deleted"));
         if versions.is_empty() {
@@ -63,7 +65,7 @@ impl Asked {
         ))
     }
 
-    /// Deletes one version, or with `None` all.
+    /// Proposes to delete the selected version, or the entire subject if `selector` is `None`.
     pub(crate) fn delete(&self, subject: Subject, which: Option<Which>) -> Proposal {
         let is_permanent = self.request.flag("permanent");
         Proposal::new(match which {
@@ -75,7 +77,9 @@ impl Asked {
         })
     }
 
-    /// As in Confluent's registry, a name that the default context lacks is looked for in the others. The rights are the same.
+    /// Resolves an unqualified subject name. As in Confluent's registry, if the default context has no such
+    /// subject, the first other context that has one is used. The required permissions are the same in every
+    /// context.
     pub(crate) fn in_any_context(&self, subject: &Subject) -> Subject {
         if !subject.is_in_default_context() {
             return subject.clone();

@@ -1,4 +1,4 @@
-//! Requests that list or change the tags in a schema's text. A change is a new version.
+//! Handles requests that list or edit the tags embedded in a schema's text. An edit registers a new version.
 
 use crate::body::{Body, Submitted, wrong_type};
 use crate::output::{Object, array, string};
@@ -11,16 +11,17 @@ use highwater_core::sorted::SortedSet;
 use highwater_schema::json::Json;
 use highwater_schema::{Entity, Tagged};
 
-/// What a registration does to the tags of its schema.
+/// The tags that a registration request adds to or removes from its schema.
 pub(crate) struct TagEdits {
     added: Vec<Tagged>,
     removed: Vec<Tagged>,
-    /// Whether it takes over those of the latest version.
+    /// Whether the new version also inherits the tags of the latest version (`propagateSchemaTags`).
     propagates: bool,
 }
 
 impl TagEdits {
-    /// `added` and `removed` are the names of the fields.
+    /// Parses the tag edits from `body`. `added` and `removed` name the JSON fields that list the tags to add
+    /// and to remove.
     pub(crate) fn read(body: &Body, added: &str, removed: &str) -> Result<Self, Problem> {
         let list = |name: &str| -> Result<Vec<Tagged>, Problem> {
             let Some(json) = body.get(name) else { return Ok(Vec::new()) };
@@ -37,7 +38,8 @@ impl TagEdits {
         self.added.is_empty() && self.removed.is_empty()
     }
 
-    /// For the requests that take a schema as it is.
+    /// Returns an error if there are tags to add or remove. Lookups, compatibility checks and imports call
+    /// this, because they use the schema unmodified.
     pub(crate) fn refuse(&self) -> Result<(), Problem> {
         if self.is_empty() {
             return Ok(());
@@ -49,7 +51,7 @@ impl TagEdits {
 }
 
 impl Asked {
-    /// Writes the tags that a registration asks for into its text.
+    /// Applies the registration's tag edits to the schema text in `submitted`.
     pub(crate) fn apply_tags(&self, subject: &Subject, submitted: &mut Submitted) -> Result<(), Problem> {
         if !submitted.tags.is_empty() && submitted.version == 0 {
             submitted.version = -1;
@@ -66,7 +68,8 @@ impl Asked {
         Ok(())
     }
 
-    /// Registers a version's schema anew, with other tags, metadata or rules.
+    /// Registers the schema of an existing version again as a new version, with changed tags, metadata or
+    /// rules.
     pub(crate) fn retag(&self, subject: Subject, which: Which) -> Result<Stage, Problem> {
         let stored = self.schema_of(&subject, self.find_version(&subject, which, false)?.1)?;
         let body = Body::parse(&self.request.body)?;
@@ -75,7 +78,8 @@ impl Asked {
         submitted.tags = TagEdits::read(&body, "tagsToAdd", "tagsToRemove")?;
         submitted.version = body.number("newVersion")?.unwrap_or(0).max(0);
         let metadata = submitted.metadata.take().or_else(|| contracts::stored(stored.metadata.as_ref()));
-        // No version has the number 0, so this always becomes a new one.
+        // No version has the number 0, so no existing version matches and the registration always creates a new
+        // one.
         submitted.metadata = contracts::with_version(metadata.as_ref(), 0);
 
         let merged = body.get("rulesToMerge").map(contracts::rule_set).transpose()?;
@@ -97,7 +101,8 @@ impl Asked {
         self.register(subject, submitted)
     }
 
-    /// The records and fields that have one of the tags of `findTags`, as JSON; `None` without that parameter.
+    /// Returns a JSON array of the schema's records and fields that have one of the tags in the `findTags`
+    /// query parameter, or `None` if the parameter is absent.
     pub(crate) fn found_tags(&self, context: &str, schema: &StoredSchema) -> Result<Option<String>, Problem> {
         let wanted: SortedSet<&str> = self.request.parameters("findTags").collect();
         if wanted.is_empty() {

@@ -1,4 +1,10 @@
-//! One request on one state of the registry, in steps between which other work may run.
+//! Evaluates one request against one snapshot of the registry. A [`RegistryTask`] runs in steps, so that the
+//! caller can schedule other work between them.
+//!
+//! A task starts in `TaskStage::NotStarted`, and its first step authorizes and dispatches the request. Most
+//! requests then reach `Done` directly. A listing stays in `Listing` until its scan is complete, and a
+//! registration or compatibility check stays in `Comparing` for one step per earlier version. An error in any
+//! stage leads to `Done` with an error response.
 
 use crate::body::Submitted;
 use crate::comparison::Comparison;
@@ -10,35 +16,39 @@ use highwater_core::security::{Operation, Resource};
 use std::fmt;
 use std::sync::Arc;
 
-/// How many contexts or versions a quick task tries at most.
+/// The maximum number of contexts, schema ids or versions that a task may have to examine and still count as
+/// quick (see `RegistryTask::is_quick`).
 const QUICK_TRIES_MAX: usize = 32;
 
-/// What the client may do.
+/// The permissions of the client that sent a registry request. The broker implements this trait to authorize
+/// access to subjects.
 pub trait Rights: Send + Sync {
-    /// Whether it has a right. Listings are filtered by this.
+    /// Whether the client may perform `operation` on `resource`. Listings use this to filter their results.
     fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool;
 
-    /// Hears that a request is refused for the lack of a right.
+    /// Notifies the implementation that a request was rejected because the client may not perform `operation`
+    /// on `resource`.
     fn denied(&self, operation: Operation, resource: Resource<'_>);
 }
 
-/// What a task comes to.
+/// The result of a finished [`RegistryTask`].
 #[derive(Debug)]
 pub enum Outcome {
-    /// The answer.
+    /// The final HTTP response to send to the client.
     Response(Response),
-    /// A change that the coordinator has to decide on.
+    /// A change that the caller must submit to the coordinator before it can respond.
     Proposal(Proposal),
 }
 
-/// A request, with the state that it is answered from and the rights of its client.
+/// A request, together with the catalog snapshot that it is evaluated against and the client's permissions. The
+/// route handlers are methods of this type.
 pub(crate) struct Asked {
     pub(crate) request: Arc<Request>,
     pub(crate) catalog: Catalog,
     rights: Arc<dyn Rights>,
 }
 
-/// Where a task stands.
+/// The progress of a [`RegistryTask`]. The module documentation describes the transitions.
 pub(crate) enum Stage {
     Beginning,
     Listing(Listing),
@@ -67,7 +77,8 @@ impl From<Proposal> for Stage {
     }
 }
 
-/// See the [module](self).
+/// The evaluation of one registry request against one catalog snapshot. Call `step` until it returns an
+/// outcome, or call `run`.
 pub struct Task {
     asked: Asked,
     stage: Stage,
@@ -80,18 +91,19 @@ impl fmt::Debug for Task {
 }
 
 impl Task {
-    /// A task that has not begun.
+    /// Creates a task that has not started yet.
     pub fn new(request: Arc<Request>, catalog: Catalog, rights: Arc<dyn Rights>) -> Self {
         Self { asked: Asked { request, catalog, rights }, stage: Stage::Beginning }
     }
 
-    /// Takes one step: it parses one schema and compares it, or lists some subjects. Returns the outcome with the last step.
+    /// Runs one step, which parses and compares one schema or lists one batch of subjects. Returns the outcome
+    /// after the last step, and `None` while more steps remain.
     pub fn step(&mut self) -> Option<Outcome> {
         let next = match std::mem::replace(&mut self.stage, Stage::Beginning) {
             Stage::Beginning => self.asked.begin(),
             Stage::Listing(listing) => listing.step(&self.asked),
             Stage::Comparing(comparison) => comparison.step(&self.asked),
-            Stage::Done(_) => unreachable!("an outcome is handed over, not kept"),
+            Stage::Done(_) => unreachable!("an outcome is returned, never stored"),
         };
         match next.unwrap_or_else(Stage::from) {
             Stage::Done(outcome) => Some(outcome),
@@ -102,9 +114,11 @@ impl Task {
         }
     }
 
-    /// Whether all steps together are a few look-ups. Any other task has to run on a worker.
+    /// Whether the entire task needs only a few catalog lookups, so that it can run inline. Any other task must
+    /// run on a worker.
     ///
-    /// A look-up may have to try each context, and each subject that has an id. Clients choose how many of those there are.
+    /// A lookup may have to examine every context, and every subject that uses a schema id. Clients control how
+    /// many of those exist, so this method counts them.
     pub fn is_quick(&self) -> bool {
         let Asked { request, catalog, .. } = &self.asked;
         let contexts = Vec::from_iter(self.asked.contexts().take(QUICK_TRIES_MAX + 1));
@@ -116,7 +130,8 @@ impl Task {
                 Vec::from_iter(contexts.into_iter().map(|context| SchemaId { context, number }))
             }
             Route::Guid(guid) => Vec::from_iter(catalog.ids_of_guid(guid).take(QUICK_TRIES_MAX + 1).cloned()),
-            // Without the right on the subject, all that references the version is searched.
+            // If the client lacks permission on the subject, the task searches all schemas that reference the
+            // version.
             Route::Version(ref subject, _) | Route::VersionText(ref subject, _)
                 if !self.asked.shows(subject) =>
             {
@@ -128,7 +143,7 @@ impl Task {
             && ids.iter().flat_map(|id| catalog.uses(id)).nth(QUICK_TRIES_MAX).is_none()
     }
 
-    /// Takes all steps.
+    /// Runs the task to completion and returns its outcome.
     pub fn run(mut self) -> Outcome {
         loop {
             if let Some(outcome) = self.step() {
@@ -184,13 +199,14 @@ impl Asked {
         })
     }
 
-    /// The default context, and all others that have a subject.
+    /// Returns the default context, followed by every other context that contains a subject.
     pub(crate) fn contexts(&self) -> impl Iterator<Item = Arc<str>> {
         let default: Arc<str> = Subject::DEFAULT_CONTEXT.into();
         std::iter::successors(Some(default), |last| self.catalog.context_after(last))
     }
 
-    /// The subject that a name stands for, if the client has this right on both.
+    /// Resolves `subject` if it is an alias, and returns the target. Fails unless the client may perform
+    /// `operation` on both the alias and the target.
     fn open(&self, operation: Operation, subject: &Subject) -> Result<Subject, Problem> {
         self.demand(operation, subject)?;
         let target = self.without_alias(subject);
@@ -200,7 +216,9 @@ impl Asked {
         Ok(target)
     }
 
-    /// The same for reading one version. Whoever may read a schema needs the versions that it references to decode records.
+    /// Authorizes reading one version of `subject`, and returns the resolved subject. A client without
+    /// permission on the subject may still read a version that a readable schema references, because it needs
+    /// that version to decode records.
     fn open_version(&self, subject: &Subject, which: Which) -> Result<Subject, Problem> {
         if let Which::Number(number) = which
             && !self.shows(subject)
@@ -213,7 +231,8 @@ impl Asked {
         self.open(Operation::Describe, subject)
     }
 
-    /// The subject that the setting `alias` leads to. An alias of an alias is not followed.
+    /// Returns the subject named by the `alias` setting of `subject`, or `subject` itself if it has no alias.
+    /// Follows only one level of aliases.
     pub(crate) fn without_alias(&self, subject: &Subject) -> Subject {
         let alias =
             self.catalog.own_settings(subject).and_then(|settings| contracts::setting(settings, "alias"));
@@ -225,12 +244,13 @@ impl Asked {
         }
     }
 
-    /// Whether the client may read the schemas of a subject. Whoever may read or write a topic may describe it, too.
+    /// Whether the client may read the schemas of `subject`, which requires `Describe` permission on the
+    /// subject's topic. Permission to read or write a topic implies `Describe`.
     pub(crate) fn shows(&self, subject: &Subject) -> bool {
         self.rights.allows(Operation::Describe, Resource::topic(subject.topic()))
     }
 
-    /// Demands a right on the topic of a subject.
+    /// Fails with `Forbidden` unless the client may perform `operation` on the topic of `subject`.
     pub(crate) fn demand(&self, operation: Operation, subject: &Subject) -> Result<(), Problem> {
         let topic = subject.topic();
         self.demand_on(operation, Resource::topic(topic), &|| {
@@ -241,14 +261,15 @@ impl Asked {
         })
     }
 
-    /// Demands a right on the cluster.
+    /// Fails with `Forbidden` unless the client may perform `operation` on the cluster.
     pub(crate) fn demand_on_cluster(&self, operation: Operation) -> Result<(), Problem> {
         self.demand_on(operation, Resource::CLUSTER, &|| {
             format!("The user lacks the {} permission on the cluster.", operation.word())
         })
     }
 
-    /// `message` words the refusal.
+    /// Checks that the client may perform `operation` on `resource`. Otherwise reports the denial and fails
+    /// with `Forbidden`, using `message` to build the error text.
     pub(crate) fn demand_on(
         &self,
         operation: Operation,

@@ -1,4 +1,5 @@
-//! What only a new version has to pass. Imports, and versions that are stored already, are never held against it.
+//! Validation that applies only to new versions. Imports and already stored versions are never subject to these
+//! checks.
 
 use crate::candidate::Candidate;
 use crate::sources::{missing, sources_of};
@@ -9,7 +10,7 @@ use highwater_schema::Schema;
 use highwater_schema::json::{Json, shortened};
 use std::collections::BTreeSet;
 
-/// The property that lists, with commas, the names that no field may have.
+/// The metadata property that holds a comma-separated list of reserved names, which no top-level field may use.
 const RESERVED_PROPERTY: &str = "confluent:reserved";
 const RULE_NAME_CHARS_MAX: usize = 256;
 
@@ -48,7 +49,8 @@ pub(crate) fn validates_fields(settings: &Settings) -> bool {
     contracts::flag(settings, "validateFields") == Some(true)
 }
 
-/// A reserved name stays reserved, and no top-level field has it. `before` are the metadata of the version before.
+/// Returns one message per violation of the rules for reserved field names: a reserved name must stay reserved,
+/// and no top-level field may use one. `previous` is the metadata of the preceding version.
 pub(crate) fn reserved_fields(
     schema: &Schema,
     metadata: Option<&Json>,
@@ -65,7 +67,8 @@ pub(crate) fn reserved_fields(
     freed.chain(used.map(|name| format!("the field `{name}` is in {RESERVED_PROPERTY}: rename it"))).collect()
 }
 
-/// Refuses rules that no client could run.
+/// Rejects rules that no client could execute: those with an invalid or duplicate name, no type, or an
+/// unsuitable mode.
 pub(crate) fn rules(rule_set: Option<&Json>) -> Result<(), Problem> {
     let mut names = BTreeSet::new();
     for (list, rule) in contracts::rules(rule_set) {

@@ -1,8 +1,8 @@
-//! AddOffsetsToTxn (25): a group's offsets in a transaction (KIP-98).
+//! AddOffsetsToTxn (25): adds a consumer group's offsets to a transaction (KIP-98).
 
 use crate::{ErrorCode, Message};
 
-/// A group whose offsets a transaction is about to commit.
+/// Tells the transaction coordinator that the transaction is about to commit offsets for a group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AddOffsetsToTxn, versions = "0-4", flexible = "3+", response = AddOffsetsToTxnResponse)]
 pub struct AddOffsetsToTxnRequest {
@@ -12,7 +12,7 @@ pub struct AddOffsetsToTxnRequest {
     pub group_id: String,
 }
 
-/// Whether it was added.
+/// Reports whether the group was added to the transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-4", flexible = "3+")]
 pub struct AddOffsetsToTxnResponse {

@@ -1,8 +1,8 @@
-//! AddPartitionsToTxn (24): partitions of a transaction (KIP-98, KIP-890).
+//! AddPartitionsToTxn (24): adds partitions to a transaction (KIP-98, KIP-890).
 
 use crate::{ErrorCode, Message};
 
-/// Partitions that a transaction is about to write.
+/// Tells the transaction coordinator which partitions a transaction is about to write to.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AddPartitionsToTxn, versions = "0-5", flexible = "3+", response = AddPartitionsToTxnResponse)]
 pub struct AddPartitionsToTxnRequest {
@@ -33,7 +33,7 @@ pub struct AddPartitionsToTxnTopic {
     pub partitions: Vec<i32>,
 }
 
-/// What became of each.
+/// Reports for each partition whether it was added to the transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-5", flexible = "3+")]
 pub struct AddPartitionsToTxnResponse {

@@ -1,9 +1,9 @@
-//! AddRaftVoter (80): a new voter of the metadata quorum (KIP-853).
+//! AddRaftVoter (80): adds a voter to the metadata quorum (KIP-853).
 
 use super::describe_quorum::Listener;
 use crate::{ErrorCode, Message, Uuid};
 
-/// A voter to add.
+/// Adds a voter to the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AddRaftVoter, versions = "0-1", flexible = "0+", response = AddRaftVoterResponse)]
 pub struct AddRaftVoterRequest {
@@ -17,7 +17,7 @@ pub struct AddRaftVoterRequest {
     pub ack_when_committed: bool,
 }
 
-/// Whether it was added.
+/// Reports whether the voter was added to the quorum.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct AddRaftVoterResponse {

@@ -1,9 +1,9 @@
-//! AlterClientQuotas (49): client quotas, written (KIP-546).
+//! AlterClientQuotas (49): sets or removes client quotas (KIP-546).
 
 use super::describe_client_quotas::EntityData;
 use crate::{ErrorCode, Message};
 
-/// Quotas to set or remove.
+/// Sets or removes the quotas of the listed entities.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AlterClientQuotas, versions = "0-1", flexible = "1+", response = AlterClientQuotasResponse)]
 pub struct AlterClientQuotasRequest {
@@ -24,7 +24,7 @@ pub struct OpData {
     pub remove: bool,
 }
 
-/// What became of each entity.
+/// The result of the quota change for each entity.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "1+")]
 pub struct AlterClientQuotasResponse {

@@ -1,8 +1,8 @@
-//! AlterConfigs (33): configurations, replaced whole.
+//! AlterConfigs (33): replaces the entire configuration of resources.
 
 use crate::{ErrorCode, Message};
 
-/// Replaces whole configurations.
+/// Replaces the entire configuration of each listed resource.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AlterConfigs, versions = "0-2", flexible = "2+", response = AlterConfigsResponse)]
 pub struct AlterConfigsRequest {
@@ -24,7 +24,7 @@ pub struct AlterableConfig {
     pub value: Option<String>,
 }
 
-/// What became of each resource.
+/// The result of the configuration change for each resource.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "2+")]
 pub struct AlterConfigsResponse {

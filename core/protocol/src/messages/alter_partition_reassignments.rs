@@ -1,8 +1,8 @@
-//! AlterPartitionReassignments (45): reassignments, begun or cancelled (KIP-455).
+//! AlterPartitionReassignments (45): starts or cancels partition reassignments (KIP-455).
 
 use crate::{ErrorCode, Message};
 
-/// Reassignments to begin or cancel.
+/// Starts partition reassignments. Null `replicas` cancel a partition's reassignment.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AlterPartitionReassignments, versions = "0-1", flexible = "0+", response = AlterPartitionReassignmentsResponse)]
 pub struct AlterPartitionReassignmentsRequest {
@@ -26,7 +26,7 @@ pub struct ReassignablePartition {
     pub replicas: Option<Vec<i32>>,
 }
 
-/// What became of each.
+/// The result of starting or cancelling the reassignment of each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct AlterPartitionReassignmentsResponse {

@@ -1,8 +1,8 @@
-//! AlterReplicaLogDirs (34): replicas between directories (KIP-113).
+//! AlterReplicaLogDirs (34): moves replicas between a broker's log directories (KIP-113).
 
 use crate::{ErrorCode, Message};
 
-/// Replicas to move to other directories.
+/// Moves replicas to other log directories of the same broker.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AlterReplicaLogDirs, versions = "1-2", flexible = "2+", response = AlterReplicaLogDirsResponse)]
 pub struct AlterReplicaLogDirsRequest {
@@ -21,7 +21,7 @@ pub struct AlterReplicaLogDirTopic {
     pub partitions: Vec<i32>,
 }
 
-/// What became of each.
+/// The result of the requested move for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-2", flexible = "2+")]
 pub struct AlterReplicaLogDirsResponse {

@@ -1,8 +1,8 @@
-//! AlterShareGroupOffsets (91): share groups' offsets, written (KIP-932).
+//! AlterShareGroupOffsets (91): sets the start offsets of a share group (KIP-932).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Start offsets to set.
+/// Sets a share group's start offset for each listed partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AlterShareGroupOffsets, versions = "0", flexible = "0+", response = AlterShareGroupOffsetsResponse)]
 pub struct AlterShareGroupOffsetsRequest {
@@ -22,7 +22,7 @@ pub struct AlterShareGroupOffsetsRequestPartition {
     pub start_offset: i64,
 }
 
-/// What became of each.
+/// The result of setting the start offset for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct AlterShareGroupOffsetsResponse {

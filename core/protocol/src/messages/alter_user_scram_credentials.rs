@@ -1,10 +1,10 @@
-//! AlterUserScramCredentials (51): SCRAM credentials, written (KIP-554).
+//! AlterUserScramCredentials (51): sets or deletes SCRAM credentials (KIP-554).
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Credentials to set or delete.
+/// Creates, updates or deletes the SCRAM credentials of users.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AlterUserScramCredentials, versions = "0", flexible = "0+", response = AlterUserScramCredentialsResponse)]
 pub struct AlterUserScramCredentialsRequest {
@@ -27,7 +27,7 @@ pub struct ScramCredentialUpsertion {
     pub salted_password: Bytes,
 }
 
-/// What became of each.
+/// The result of the credential change for each user.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct AlterUserScramCredentialsResponse {

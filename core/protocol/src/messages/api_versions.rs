@@ -1,8 +1,9 @@
-//! ApiVersions (18): the first request of most clients (KIP-35, KIP-511).
+//! ApiVersions (18): lists the API versions that a broker supports (KIP-35, KIP-511). Most clients send this
+//! request first.
 
 use crate::{ErrorCode, Message};
 
-/// Asks what the broker speaks.
+/// Requests the API versions and features that the broker supports.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ApiVersions, versions = "0-4", flexible = "3+", response = ApiVersionsResponse)]
 pub struct ApiVersionsRequest {
@@ -12,7 +13,7 @@ pub struct ApiVersionsRequest {
     pub client_software_version: String,
 }
 
-/// The APIs with their versions, and the features (KIP-584).
+/// The broker's supported APIs with their version ranges, and the supported and finalized features (KIP-584).
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-4", flexible = "3+")]
 pub struct ApiVersionsResponse {

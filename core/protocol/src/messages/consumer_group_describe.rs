@@ -1,8 +1,8 @@
-//! ConsumerGroupDescribe (69): groups of the new protocol in full (KIP-848).
+//! ConsumerGroupDescribe (69): describes groups that use the consumer rebalance protocol of KIP-848.
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for the state of consumer groups.
+/// Requests the state, members and assignments of consumer groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ConsumerGroupDescribe, versions = "0-1", flexible = "0+", response = ConsumerGroupDescribeResponse)]
 pub struct ConsumerGroupDescribeRequest {
@@ -10,7 +10,7 @@ pub struct ConsumerGroupDescribeRequest {
     pub include_authorized_operations: bool,
 }
 
-/// Groups with their members.
+/// The state, members and assignments of each requested consumer group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct ConsumerGroupDescribeResponse {

@@ -1,8 +1,9 @@
-//! ConsumerGroupHeartbeat (68): all of the new group protocol's membership (KIP-848).
+//! ConsumerGroupHeartbeat (68): the single API through which a member joins, stays in and leaves a consumer
+//! group (KIP-848).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// A member's state and wishes.
+/// A consumer's heartbeat, which reports its epoch, its subscription and the partitions that it owns.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ConsumerGroupHeartbeat, versions = "0-1", flexible = "0+", response = ConsumerGroupHeartbeatResponse)]
 pub struct ConsumerGroupHeartbeatRequest {
@@ -31,7 +32,7 @@ pub struct TopicPartitions {
     pub partitions: Vec<i32>,
 }
 
-/// What the member shall own.
+/// The member's current epoch and, if present, the partitions assigned to the member.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct ConsumerGroupHeartbeatResponse {

@@ -1,12 +1,15 @@
-//! What consumers of the classic protocol put into `metadata` and `assignment`, after its version as 16 bits.
+//! The payloads that consumers of the classic protocol embed in the `metadata` field of JoinGroup and the
+//! `assignment` field of SyncGroup. A 16-bit version precedes each payload.
 //!
-//! Brokers pass it through; they read only the topics of a subscription.
+//! For a classic group, brokers forward these payloads and read only the topics of a subscription. They also
+//! convert them for classic members of a consumer group (KIP-848).
 
 use bytes::Bytes;
 
 use crate::Message;
 
-/// What a member of the `consumer` protocol type wants to read, as its leader reads it.
+/// The subscription of a member of protocol type `consumer`, from which the group leader computes the
+/// assignment.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-3")]
 pub struct ConsumerProtocolSubscription {
@@ -27,7 +30,7 @@ pub struct ConsumerProtocolTopicPartition {
     pub partitions: Vec<i32>,
 }
 
-/// What a member of the `consumer` protocol type shall read.
+/// The partitions assigned to a member of protocol type `consumer`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-3")]
 pub struct ConsumerProtocolAssignment {

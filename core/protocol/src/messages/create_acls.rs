@@ -1,8 +1,8 @@
-//! CreateAcls (30): access rules, added (KIP-140).
+//! CreateAcls (30): adds ACLs (KIP-140).
 
 use crate::{ErrorCode, Message};
 
-/// Access rules to add.
+/// Adds the listed ACLs.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = CreateAcls, versions = "1-3", flexible = "2+", response = CreateAclsResponse)]
 pub struct CreateAclsRequest {
@@ -21,7 +21,7 @@ pub struct AclCreation {
     pub permission_type: i8,
 }
 
-/// What became of each.
+/// The result of each ACL creation, in the order of the request.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-3", flexible = "2+")]
 pub struct CreateAclsResponse {

@@ -1,10 +1,10 @@
-//! CreateDelegationToken (38): a new delegation token (KIP-48).
+//! CreateDelegationToken (38): issues a delegation token (KIP-48).
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Asks for a token.
+/// Requests a new delegation token.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = CreateDelegationToken, versions = "1-3", flexible = "2+", response = CreateDelegationTokenResponse)]
 pub struct CreateDelegationTokenRequest {
@@ -22,7 +22,7 @@ pub struct CreatableRenewers {
     pub principal_name: String,
 }
 
-/// The token.
+/// The new delegation token, with its owner, expiry time and HMAC.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-3", flexible = "2+")]
 pub struct CreateDelegationTokenResponse {

@@ -1,8 +1,8 @@
-//! CreatePartitions (37): more partitions (KIP-195).
+//! CreatePartitions (37): adds partitions to existing topics (KIP-195).
 
 use crate::{ErrorCode, Message};
 
-/// Topics that shall have more partitions.
+/// Increases the partition count of the listed topics.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = CreatePartitions, versions = "0-3", flexible = "2+", response = CreatePartitionsResponse)]
 pub struct CreatePartitionsRequest {
@@ -24,7 +24,7 @@ pub struct CreatePartitionsAssignment {
     pub broker_ids: Vec<i32>,
 }
 
-/// What became of each topic.
+/// The result of adding partitions for each topic.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-3", flexible = "2+")]
 pub struct CreatePartitionsResponse {

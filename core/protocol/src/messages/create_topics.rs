@@ -1,8 +1,8 @@
-//! CreateTopics (19): new topics.
+//! CreateTopics (19): creates topics.
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Topics to create.
+/// Creates the listed topics.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = CreateTopics, versions = "2-7", flexible = "5+", response = CreateTopicsResponse)]
 pub struct CreateTopicsRequest {
@@ -34,7 +34,7 @@ pub struct CreatableTopicConfig {
     pub value: Option<String>,
 }
 
-/// What became of each topic.
+/// The result of the creation for each topic.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "2-7", flexible = "5+")]
 pub struct CreateTopicsResponse {

@@ -1,8 +1,8 @@
-//! DeleteAcls (31): access rules, deleted (KIP-140).
+//! DeleteAcls (31): deletes ACLs (KIP-140).
 
 use crate::{ErrorCode, Message};
 
-/// Filters of access rules to delete.
+/// Deletes the ACLs that match any of the filters.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DeleteAcls, versions = "1-3", flexible = "2+", response = DeleteAclsResponse)]
 pub struct DeleteAclsRequest {
@@ -24,7 +24,7 @@ pub struct DeleteAclsFilter {
     pub permission_type: i8,
 }
 
-/// The rules that matched.
+/// The ACLs that each filter matched, with the result of their deletion.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-3", flexible = "2+")]
 pub struct DeleteAclsResponse {

@@ -1,15 +1,15 @@
-//! DeleteGroups (42): groups to delete (KIP-229).
+//! DeleteGroups (42): deletes groups (KIP-229).
 
 use crate::{ErrorCode, Message};
 
-/// Groups to delete.
+/// Deletes the listed groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DeleteGroups, versions = "0-2", flexible = "2+", response = DeleteGroupsResponse)]
 pub struct DeleteGroupsRequest {
     pub groups_names: Vec<String>,
 }
 
-/// What became of each group.
+/// The result of the deletion for each group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "2+")]
 pub struct DeleteGroupsResponse {

@@ -1,8 +1,8 @@
-//! DeleteRecords (21): records to delete before an offset (KIP-107).
+//! DeleteRecords (21): deletes the records of a partition before an offset (KIP-107).
 
 use crate::{ErrorCode, Message};
 
-/// Moves log starts.
+/// Advances the log start offset of each listed partition, which deletes the earlier records.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DeleteRecords, versions = "0-2", flexible = "2+", response = DeleteRecordsResponse)]
 pub struct DeleteRecordsRequest {
@@ -22,7 +22,7 @@ pub struct DeleteRecordsPartition {
     pub offset: i64,
 }
 
-/// The new log starts.
+/// The new log start offset (low watermark) of each partition, or an error.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "2+")]
 pub struct DeleteRecordsResponse {

@@ -1,8 +1,8 @@
-//! DeleteShareGroupOffsets (92): share groups' offsets, deleted (KIP-932).
+//! DeleteShareGroupOffsets (92): deletes offsets of a share group (KIP-932).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Topics whose offsets a share group shall forget.
+/// Deletes a share group's offsets for the listed topics.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DeleteShareGroupOffsets, versions = "0", flexible = "0+", response = DeleteShareGroupOffsetsResponse)]
 pub struct DeleteShareGroupOffsetsRequest {
@@ -15,7 +15,7 @@ pub struct DeleteShareGroupOffsetsRequestTopic {
     pub topic_name: String,
 }
 
-/// What became of each.
+/// The result of deleting the share group's offsets for each topic.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct DeleteShareGroupOffsetsResponse {

@@ -1,8 +1,8 @@
-//! DeleteTopics (20): topics to delete.
+//! DeleteTopics (20): deletes topics.
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Topics to delete, by name or id.
+/// Deletes topics by name or id.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DeleteTopics, versions = "1-6", flexible = "4+", response = DeleteTopicsResponse)]
 pub struct DeleteTopicsRequest {
@@ -20,7 +20,7 @@ pub struct DeleteTopicState {
     pub topic_id: Uuid,
 }
 
-/// What became of each topic.
+/// The result of the deletion for each topic.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-6", flexible = "4+")]
 pub struct DeleteTopicsResponse {

@@ -1,8 +1,8 @@
-//! DescribeAcls (29): access rules, read (KIP-140).
+//! DescribeAcls (29): lists ACLs (KIP-140).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for access rules by a filter.
+/// Requests the ACLs that match a filter.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeAcls, versions = "1-3", flexible = "2+", response = DescribeAclsResponse)]
 pub struct DescribeAclsRequest {
@@ -19,7 +19,7 @@ pub struct DescribeAclsRequest {
     pub permission_type: i8,
 }
 
-/// Rules that match.
+/// The ACLs that match the filter, grouped by resource.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-3", flexible = "2+")]
 pub struct DescribeAclsResponse {

@@ -1,8 +1,8 @@
-//! DescribeClientQuotas (48): client quotas, read (KIP-546).
+//! DescribeClientQuotas (48): lists client quotas (KIP-546).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for quotas by a filter of entities.
+/// Requests the quotas of the entities that match a filter.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeClientQuotas, versions = "0-1", flexible = "1+", response = DescribeClientQuotasResponse)]
 pub struct DescribeClientQuotasRequest {
@@ -18,7 +18,7 @@ pub struct ComponentData {
     pub r#match: Option<String>,
 }
 
-/// Quotas of the entities that match.
+/// The quotas of the entities that match the filter.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "1+")]
 pub struct DescribeClientQuotasResponse {

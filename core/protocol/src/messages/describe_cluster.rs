@@ -1,8 +1,8 @@
-//! DescribeCluster (60): the cluster (KIP-700, KIP-919).
+//! DescribeCluster (60): describes the cluster and its nodes (KIP-700, KIP-919).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for the cluster's brokers or controllers.
+/// Requests the cluster's brokers or controllers, depending on `endpoint_type`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeCluster, versions = "0-2", flexible = "0+", response = DescribeClusterResponse)]
 pub struct DescribeClusterRequest {

@@ -1,8 +1,8 @@
-//! DescribeConfigs (32): settings of topics, brokers and groups (KIP-133, KIP-226).
+//! DescribeConfigs (32): describes the configuration of topics, brokers and groups (KIP-133, KIP-226).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for configurations.
+/// Requests the configuration of the listed resources.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeConfigs, versions = "1-4", flexible = "4+", response = DescribeConfigsResponse)]
 pub struct DescribeConfigsRequest {
@@ -20,7 +20,7 @@ pub struct DescribeConfigsResource {
     pub configuration_keys: Option<Vec<String>>,
 }
 
-/// Settings with their sources and synonyms.
+/// The settings of each requested resource, with their sources and synonyms.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-4", flexible = "4+")]
 pub struct DescribeConfigsResponse {

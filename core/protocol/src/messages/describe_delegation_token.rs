@@ -1,10 +1,10 @@
-//! DescribeDelegationToken (41): delegation tokens, listed (KIP-48).
+//! DescribeDelegationToken (41): lists delegation tokens (KIP-48).
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Asks for tokens by owner.
+/// Requests delegation tokens, optionally filtered by owner.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeDelegationToken, versions = "1-3", flexible = "2+", response = DescribeDelegationTokenResponse)]
 pub struct DescribeDelegationTokenRequest {
@@ -18,7 +18,7 @@ pub struct DescribeDelegationTokenOwner {
     pub principal_name: String,
 }
 
-/// The tokens.
+/// The delegation tokens that match the request.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-3", flexible = "2+")]
 pub struct DescribeDelegationTokenResponse {

@@ -1,14 +1,14 @@
-//! DescribeGroups (15): classic groups in full.
+//! DescribeGroups (15): describes classic groups.
 //!
-//! One thing is ours: who asks for rebalances gets the last of them with their causes, and gets consumer and streams groups, too.
-//! All that stands in tagged fields, which
-//! brokers and clients pass over if they do not know them (KIP-482); Kafka's own tags count up from 0.
+//! Highwater extension: with `include_rebalances`, the response lists each group's recent rebalances with their
+//! causes, and also describes consumer and streams groups. The extension uses tagged fields, which brokers and
+//! clients ignore if they do not know the tags (KIP-482). Kafka's own tags count up from 0.
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Asks for the state of classic groups.
+/// Requests the state and members of classic groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeGroups, versions = "0-6", flexible = "5+", response = DescribeGroupsResponse)]
 pub struct DescribeGroupsRequest {
@@ -19,7 +19,7 @@ pub struct DescribeGroupsRequest {
     pub include_rebalances: bool,
 }
 
-/// Groups with their members.
+/// The state and members of each requested group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-6", flexible = "5+")]
 pub struct DescribeGroupsResponse {
@@ -42,25 +42,27 @@ pub struct DescribedGroup {
     pub authorized_operations: i32,
     #[kafka(tag = 10000, tagged = "5+")]
     pub rebalances: Vec<DescribedRebalance>,
-    /// Empty for a classic group.
+    /// Highwater extension: the group's type. Empty for a classic group.
     #[kafka(tag = 10001, tagged = "5+")]
     pub group_type: String,
-    /// Why a streams group is not ready.
+    /// Highwater extension: the reason why a streams group is not ready. Empty if there is none.
     #[kafka(tag = 10002, tagged = "5+")]
     pub obstacle: String,
 }
 
-/// A rebalance that began at `timestamp_ms` and ended `generation`.
+/// Highwater extension: a recent rebalance of a group, which started at `timestamp_ms` and ended the generation
+/// `generation`.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct DescribedRebalance {
     pub timestamp_ms: i64,
     pub generation: i32,
     pub member_id: String,
     pub cause: String,
-    /// Until the group was stable; -1 if it is not yet, or the broker does not tell.
+    /// The time in milliseconds from the start of the rebalance until the group was stable. -1 if the group is
+    /// not stable yet, or if the broker does not report the duration.
     #[kafka(tag = 10000, tagged = "5+", default = -1)]
     pub duration_ms: i64,
-    /// Whether all members stopped reading meanwhile.
+    /// Whether all members stopped consuming during the rebalance.
     #[kafka(tag = 10001, tagged = "5+")]
     pub is_pause: bool,
 }
@@ -74,13 +76,15 @@ pub struct DescribedGroupMember {
     pub client_host: String,
     pub member_metadata: Bytes,
     pub member_assignment: Bytes,
-    /// What the broker wants it to own, in the form of an assignment.
+    /// Highwater extension: the member's target assignment as computed by the broker, encoded like
+    /// `member_assignment`.
     #[kafka(tag = 10000, tagged = "5+")]
     pub target_assignment: Bytes,
-    /// For how long the group has waited for it to let go or to join again; -1 if it does not.
+    /// Highwater extension: how many milliseconds the group has been waiting for this member to revoke
+    /// partitions or to rejoin. -1 if the group is not waiting for the member.
     #[kafka(tag = 10001, tagged = "5+", default = -1)]
     pub awaited_ms: i64,
-    /// A static member has stopped, and keeps its partitions.
+    /// Highwater extension: whether this is a static member that has stopped but retains its partitions.
     #[kafka(tag = 10002, tagged = "5+")]
     pub is_away: bool,
 }

@@ -1,12 +1,13 @@
-//! DescribeLogDirs (35): log directories (KIP-113, KIP-827).
+//! DescribeLogDirs (35): describes a broker's log directories (KIP-113, KIP-827).
 //!
-//! One thing is ours: who asks for it is told what the broker does, too, so that one request a broker is enough to watch
-//! a cluster. That stands in tagged fields, which brokers and clients pass over if they do not know them (KIP-482).
+//! Highwater extension: with `include_activity`, the response also reports the broker's activity, so that one
+//! request per broker suffices to monitor a cluster. The extension uses tagged fields, which brokers and
+//! clients ignore if they do not know the tags (KIP-482).
 
 use super::PartitionTiers;
 use crate::{ErrorCode, Message};
 
-/// Asks what lies in the log directories.
+/// Requests the replicas in a broker's log directories, with their sizes.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeLogDirs, versions = "1-5", flexible = "2+", response = DescribeLogDirsResponse)]
 pub struct DescribeLogDirsRequest {
@@ -22,7 +23,7 @@ pub struct DescribableLogDirTopic {
     pub partitions: Vec<i32>,
 }
 
-/// Sizes of replicas by directory.
+/// The sizes of the broker's replicas, grouped by log directory.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-5", flexible = "2+")]
 pub struct DescribeLogDirsResponse {
@@ -43,21 +44,23 @@ pub struct DescribeLogDirsResult {
     pub usable_bytes: i64,
     #[kafka(versions = "5+")]
     pub is_cordoned: bool,
-    /// Of the broker, if it was asked for: one.
+    /// Highwater extension: one element with the broker's activity if the request set `include_activity`;
+    /// otherwise empty.
     #[kafka(tag = 10000, tagged = "2+")]
     pub activity: Vec<BrokerActivity>,
 }
 
-/// What a broker has done since it started, and who is connected to it.
+/// Highwater extension: a broker's number of connections, its traffic since startup, its object store error and
+/// its release.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct BrokerActivity {
     pub connections: i64,
     pub produced_bytes: i64,
     pub fetched_bytes: i64,
-    /// Why the broker cannot use its object store; empty if it can, or has none.
+    /// The reason why the broker cannot use its object store. Empty if the store works or none is configured.
     #[kafka(tag = 10000, tagged = "2+")]
     pub store_trouble: String,
-    /// The release that the broker runs; empty before 0.1.5.
+    /// The Highwater release that the broker runs. Empty for releases before 0.1.5.
     #[kafka(tag = 10001, tagged = "2+")]
     pub release: String,
 }
@@ -74,10 +77,12 @@ pub struct DescribeLogDirsPartition {
     pub partition_size: i64,
     pub offset_lag: i64,
     pub is_future_key: bool,
-    /// From the leader, if activity was asked for; else −1.
+    /// Highwater extension: the partition's high watermark if this broker is the leader and the request set
+    /// `include_activity`; otherwise −1.
     #[kafka(tag = 10000, tagged = "2+", default = -1)]
     pub high_watermark: i64,
-    /// From the leader, if activity was asked for and the partition uses the object store: one.
+    /// Highwater extension: the partition's tiered storage status. Has one element if this broker is the
+    /// leader, the request set `include_activity` and the partition uses the object store; otherwise empty.
     #[kafka(tag = 10001, tagged = "2+")]
     pub tiers: Vec<PartitionTiers>,
 }

@@ -1,8 +1,8 @@
-//! DescribeProducers (61): active producers of partitions (KIP-664).
+//! DescribeProducers (61): lists the active producers of partitions (KIP-664).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for the producers that partitions remember.
+/// Requests the producer state of the listed partitions.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeProducers, versions = "0", flexible = "0+", response = DescribeProducersResponse)]
 pub struct DescribeProducersRequest {
@@ -15,7 +15,7 @@ pub struct DescribeProducersRequestTopicRequest {
     pub partition_indexes: Vec<i32>,
 }
 
-/// Producers by partition.
+/// The active producers of each requested partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct DescribeProducersResponse {

@@ -1,8 +1,8 @@
-//! DescribeQuorum (55): the metadata quorum (KIP-595, KIP-836).
+//! DescribeQuorum (55): describes the metadata quorum (KIP-595, KIP-836).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for the state of the metadata quorum.
+/// Requests the state of the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeQuorum, versions = "0-2", flexible = "0+", response = DescribeQuorumResponse)]
 pub struct DescribeQuorumRequest {
@@ -20,7 +20,7 @@ pub struct DescribeQuorumRequestPartitionData {
     pub partition_index: i32,
 }
 
-/// Voters and observers with their log ends.
+/// The quorum's leader, and its voters and observers with their log end offsets.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "0+")]
 pub struct DescribeQuorumResponse {

@@ -1,11 +1,12 @@
-//! DescribeShareGroupOffsets (90): share groups' offsets, read (KIP-932).
+//! DescribeShareGroupOffsets (90): returns the start offsets of share groups (KIP-932).
 //!
-//! One thing is ours: who asks for attempts is told what is kept of them, in tagged fields, which others pass over (KIP-482).
+//! Highwater extension: with `include_figures`, the response also reports the persisted delivery attempts. The
+//! extension uses tagged fields, which other brokers and clients ignore (KIP-482).
 
 use super::SharePartitionFigures;
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for the start offsets of share groups.
+/// Requests the start offsets of share groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeShareGroupOffsets, versions = "0-1", flexible = "0+", response = DescribeShareGroupOffsetsResponse)]
 pub struct DescribeShareGroupOffsetsRequest {
@@ -27,7 +28,7 @@ pub struct DescribeShareGroupOffsetsRequestTopic {
     pub partitions: Vec<i32>,
 }
 
-/// Start offsets.
+/// The start offset and lag of each requested share group, per partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct DescribeShareGroupOffsetsResponse {
@@ -61,7 +62,9 @@ pub struct DescribeShareGroupOffsetsResponsePartition {
     pub error_code: ErrorCode,
     #[kafka(nullable = "0+")]
     pub error_message: Option<String>,
-    /// What is kept of the records that are not done. Who has which, only the partition's leader knows: see ListOffsets.
+    /// Highwater extension: statistics on the unfinished records, derived from the persisted share state, if
+    /// the request set `include_figures`. Only the partition leader knows which records are currently acquired;
+    /// ListOffsets reports those.
     #[kafka(tag = 10000, tagged = "0+")]
     pub figures: Vec<SharePartitionFigures>,
 }

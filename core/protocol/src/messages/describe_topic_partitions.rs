@@ -1,8 +1,8 @@
-//! DescribeTopicPartitions (75): topics in pages (KIP-966).
+//! DescribeTopicPartitions (75): describes topics and their partitions, with pagination (KIP-966).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for topics page by page.
+/// Requests one page of topic and partition metadata, starting at `cursor`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeTopicPartitions, versions = "0", flexible = "0+", response = DescribeTopicPartitionsResponse)]
 pub struct DescribeTopicPartitionsRequest {
@@ -24,7 +24,7 @@ pub struct Cursor {
     pub partition_index: i32,
 }
 
-/// One page of topics and partitions.
+/// One page of topic and partition metadata, with the cursor of the next page.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct DescribeTopicPartitionsResponse {

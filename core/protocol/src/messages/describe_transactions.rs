@@ -1,15 +1,15 @@
-//! DescribeTransactions (65): transactions in full (KIP-664).
+//! DescribeTransactions (65): describes transactions (KIP-664).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for the state of transactions.
+/// Requests the transaction state of the listed transactional ids.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeTransactions, versions = "0", flexible = "0+", response = DescribeTransactionsResponse)]
 pub struct DescribeTransactionsRequest {
     pub transactional_ids: Vec<String>,
 }
 
-/// Transactions with their partitions.
+/// The state and partitions of each requested transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct DescribeTransactionsResponse {
@@ -27,7 +27,7 @@ pub struct DescribeTransactionsResponseTransactionState {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub topics: Vec<DescribeTransactionsResponseTopicData>,
-    /// Ours: the `client.id` and the address of the producer.
+    /// Highwater extension: the producer's `client.id` and network address.
     #[kafka(tag = 10000, tagged = "0+")]
     pub client: String,
 }

@@ -1,8 +1,8 @@
-//! DescribeUserScramCredentials (50): SCRAM credentials, listed (KIP-554).
+//! DescribeUserScramCredentials (50): lists SCRAM credentials (KIP-554).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for users' SCRAM credentials.
+/// Requests the SCRAM credentials of users. Null `users` selects all users.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeUserScramCredentials, versions = "0", flexible = "0+", response = DescribeUserScramCredentialsResponse)]
 pub struct DescribeUserScramCredentialsRequest {
@@ -15,7 +15,7 @@ pub struct UserName {
     pub name: String,
 }
 
-/// Mechanisms and iterations, never secrets.
+/// The SCRAM mechanisms and iteration counts of each user. The response never contains secrets.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct DescribeUserScramCredentialsResponse {

@@ -1,8 +1,8 @@
-//! ElectLeaders (43): leader elections (KIP-183, KIP-460).
+//! ElectLeaders (43): triggers partition leader elections (KIP-183, KIP-460).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for elections.
+/// Triggers a preferred or unclean leader election for partitions.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ElectLeaders, versions = "0-2", flexible = "2+", response = ElectLeadersResponse)]
 pub struct ElectLeadersRequest {
@@ -20,7 +20,7 @@ pub struct ElectLeadersRequestTopicPartitions {
     pub partitions: Vec<i32>,
 }
 
-/// What became of each.
+/// The result of the leader election for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "2+")]
 pub struct ElectLeadersResponse {

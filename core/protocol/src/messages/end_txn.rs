@@ -1,8 +1,8 @@
-//! EndTxn (26): the end of a transaction (KIP-98, KIP-890).
+//! EndTxn (26): commits or aborts a transaction (KIP-98, KIP-890).
 
 use crate::{ErrorCode, Message};
 
-/// Commits or aborts.
+/// Commits or aborts the producer's current transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = EndTxn, versions = "0-5", flexible = "3+", response = EndTxnResponse)]
 pub struct EndTxnRequest {
@@ -12,7 +12,7 @@ pub struct EndTxnRequest {
     pub committed: bool,
 }
 
-/// Whether it was, and since version 5 the producer's next epoch.
+/// The result of the commit or abort and, since version 5, the producer's next id and epoch.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-5", flexible = "3+")]
 pub struct EndTxnResponse {

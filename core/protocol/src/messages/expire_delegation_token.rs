@@ -1,10 +1,10 @@
-//! ExpireDelegationToken (40): a token's end (KIP-48).
+//! ExpireDelegationToken (40): expires a delegation token (KIP-48).
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Makes a token end.
+/// Makes a delegation token expire after `expiry_time_period_ms`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ExpireDelegationToken, versions = "1-2", flexible = "2+", response = ExpireDelegationTokenResponse)]
 pub struct ExpireDelegationTokenRequest {
@@ -12,7 +12,7 @@ pub struct ExpireDelegationTokenRequest {
     pub expiry_time_period_ms: i64,
 }
 
-/// When.
+/// The new expiry time of the delegation token.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-2", flexible = "2+")]
 pub struct ExpireDelegationTokenResponse {

@@ -1,11 +1,11 @@
-//! Fetch (1): records from partitions, with sessions (KIP-227).
+//! Fetch (1): reads records from partitions, optionally in a fetch session (KIP-227).
 
 use bytes::Bytes;
 
 use super::produce::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for records, in a session or without one.
+/// Requests records from partitions, with or without a fetch session.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = Fetch, versions = "4-18", flexible = "12+", response = FetchResponse)]
 pub struct FetchRequest {
@@ -74,7 +74,7 @@ pub struct ForgottenTopic {
     pub partitions: Vec<i32>,
 }
 
-/// Records, as they lie in the log.
+/// The fetched record batches of each partition, exactly as the log stores them.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "4-18", flexible = "12+")]
 pub struct FetchResponse {
@@ -112,8 +112,8 @@ pub struct PartitionData {
     pub current_leader: LeaderIdAndEpoch,
     #[kafka(tag = 2, tagged = "12+")]
     pub snapshot_id: SnapshotId,
-    /// With CORRUPT_MESSAGE: the next offset that can be read, if the records before it are lost for good. A field of ours,
-    /// which other clients pass over (KIP-482).
+    /// Highwater extension: with the error CORRUPT_MESSAGE, the next readable offset if the records before that
+    /// offset are permanently lost; otherwise -1. Other clients ignore this field (KIP-482).
     #[kafka(tag = 10000, tagged = "12+", default = -1)]
     pub readable_from: i64,
     #[kafka(nullable = "0+")]

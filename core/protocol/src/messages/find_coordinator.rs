@@ -1,8 +1,8 @@
-//! FindCoordinator (10): where a group or transaction lives.
+//! FindCoordinator (10): finds the broker that coordinates a group or transaction.
 
 use crate::{ErrorCode, Message};
 
-/// Asks who coordinates groups, transactions or share groups.
+/// Requests the coordinators of groups, transactional ids or share groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = FindCoordinator, versions = "0-6", flexible = "3+", response = FindCoordinatorResponse)]
 pub struct FindCoordinatorRequest {
@@ -14,7 +14,7 @@ pub struct FindCoordinatorRequest {
     pub coordinator_keys: Vec<String>,
 }
 
-/// The coordinators.
+/// The id and address of the coordinator for each requested key.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-6", flexible = "3+")]
 pub struct FindCoordinatorResponse {

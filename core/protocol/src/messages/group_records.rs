@@ -1,13 +1,13 @@
-//! Records of `__consumer_offsets`, for the classic protocol.
+//! The records of `__consumer_offsets` for committed offsets and classic groups.
 //!
-//! Each is stored after its version as 16 bits: [`Message::to_versioned_bytes`]. The versions of the keys tell them
-//! apart: 0 and 1 are offsets, 2 is a group.
+//! A 16-bit version precedes each stored key and value: see [`Message::to_versioned_bytes`]. The key's version
+//! identifies the record type: 0 and 1 are committed offsets, and 2 is group metadata.
 
 use bytes::Bytes;
 
 use crate::{Message, Uuid};
 
-/// Names a committed offset.
+/// The key of a committed offset in `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1")]
 pub struct OffsetCommitKey {
@@ -16,7 +16,7 @@ pub struct OffsetCommitKey {
     pub partition: i32,
 }
 
-/// A committed offset.
+/// The value of a committed offset in `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-4", flexible = "4+")]
 pub struct OffsetCommitValue {
@@ -31,14 +31,14 @@ pub struct OffsetCommitValue {
     pub topic_id: Uuid,
 }
 
-/// Names a classic group.
+/// The key of a classic group's metadata record.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "2")]
 pub struct GroupMetadataKey {
     pub group: String,
 }
 
-/// A classic group's generation and members.
+/// The value of a classic group's metadata record: the group's generation and members.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-4", flexible = "4+")]
 pub struct GroupMetadataValue {

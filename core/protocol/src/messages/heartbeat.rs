@@ -1,8 +1,8 @@
-//! Heartbeat (12): a sign of life of a classic member.
+//! Heartbeat (12): keeps the session of a classic group member alive.
 
 use crate::{ErrorCode, Message};
 
-/// Tells that a member lives.
+/// Tells the coordinator that a member of a classic group is still alive.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = Heartbeat, versions = "0-4", flexible = "4+", response = HeartbeatResponse)]
 pub struct HeartbeatRequest {
@@ -13,7 +13,7 @@ pub struct HeartbeatRequest {
     pub group_instance_id: Option<String>,
 }
 
-/// Whether the generation still stands.
+/// Reports through the error code whether the member's generation is still current.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-4", flexible = "4+")]
 pub struct HeartbeatResponse {

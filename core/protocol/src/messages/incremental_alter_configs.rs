@@ -1,9 +1,9 @@
-//! IncrementalAlterConfigs (44): configurations, changed setting by setting (KIP-339).
+//! IncrementalAlterConfigs (44): changes individual settings of resources (KIP-339).
 
 use super::alter_configs::AlterConfigsResourceResponse;
 use crate::Message;
 
-/// Changes single settings.
+/// Changes individual settings of resources, and leaves their other settings unchanged.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = IncrementalAlterConfigs, versions = "0-1", flexible = "1+", response = IncrementalAlterConfigsResponse)]
 pub struct IncrementalAlterConfigsRequest {
@@ -26,7 +26,7 @@ pub struct IncrementalAlterConfigsRequestAlterableConfig {
     pub value: Option<String>,
 }
 
-/// What became of each resource.
+/// The result of the configuration change for each resource.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "1+")]
 pub struct IncrementalAlterConfigsResponse {

@@ -1,8 +1,8 @@
-//! InitProducerId (22): an idempotent or transactional producer's identity (KIP-98, KIP-360).
+//! InitProducerId (22): assigns an id and epoch to an idempotent or transactional producer (KIP-98, KIP-360).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for a producer id, or the next epoch of one.
+/// Requests a new producer id, or an epoch bump for an existing producer id.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = InitProducerId, versions = "0-5", flexible = "2+", response = InitProducerIdResponse)]
 pub struct InitProducerIdRequest {

@@ -1,10 +1,10 @@
-//! JoinGroup (11): a member's entry into a rebalance of the classic protocol.
+//! JoinGroup (11): the first phase of a rebalance in the classic group protocol.
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Joins a classic group, or joins again.
+/// Joins or rejoins a classic group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = JoinGroup, versions = "0-9", flexible = "6+", response = JoinGroupResponse)]
 pub struct JoinGroupRequest {
@@ -27,7 +27,7 @@ pub struct JoinGroupRequestProtocol {
     pub metadata: Bytes,
 }
 
-/// The generation, and for its leader all members.
+/// The group's new generation. The response to the group leader also lists all members.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-9", flexible = "6+")]
 pub struct JoinGroupResponse {

@@ -1,8 +1,8 @@
-//! LeaveGroup (13): members that go (KIP-345).
+//! LeaveGroup (13): removes members from a group (KIP-345).
 
 use crate::{ErrorCode, Message};
 
-/// Takes members out of a group.
+/// Removes one or more members from a group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = LeaveGroup, versions = "0-5", flexible = "4+", response = LeaveGroupResponse)]
 pub struct LeaveGroupRequest {
@@ -22,7 +22,7 @@ pub struct MemberIdentity {
     pub reason: Option<String>,
 }
 
-/// What became of each.
+/// The result of the removal, per member since version 3.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-5", flexible = "4+")]
 pub struct LeaveGroupResponse {

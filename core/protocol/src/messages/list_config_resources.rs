@@ -1,8 +1,8 @@
-//! ListConfigResources (74): what can be configured (KIP-714, KIP-1142).
+//! ListConfigResources (74): lists the resources that have a configuration (KIP-714, KIP-1142).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for the resources that have configurations.
+/// Requests the configurable resources of the given types.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ListConfigResources, versions = "0-1", flexible = "0+", response = ListConfigResourcesResponse)]
 pub struct ListConfigResourcesRequest {
@@ -10,7 +10,7 @@ pub struct ListConfigResourcesRequest {
     pub resource_types: Vec<i8>,
 }
 
-/// Resources with configurations.
+/// The names and types of the resources that have a configuration.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct ListConfigResourcesResponse {

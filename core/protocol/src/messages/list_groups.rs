@@ -1,8 +1,8 @@
-//! ListGroups (16): all groups of a broker.
+//! ListGroups (16): lists the groups that a broker coordinates.
 
 use crate::{ErrorCode, Message};
 
-/// Asks for all groups, by state and type if given.
+/// Requests all groups of a broker, optionally filtered by state and type.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ListGroups, versions = "0-5", flexible = "3+", response = ListGroupsResponse)]
 pub struct ListGroupsRequest {

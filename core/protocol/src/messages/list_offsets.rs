@@ -1,12 +1,18 @@
-//! ListOffsets (2): offsets by timestamp.
+//! ListOffsets (2): looks up offsets by timestamp.
 //!
-//! Three things are ours. Who names an offset is told how many records are left from there on, and how old the first is: the lag
-//! of a group. Who names a share group is told what it does with each partition. A client can also ask what lies on the disk and
-//! what in the object store. All stand in tagged fields, which brokers and clients pass over if they do not know them (KIP-482).
+//! Highwater adds three extensions:
+//!
+//! - With an offset in `age_at`, the response reports how many records remain from that offset and the age of
+//!   the first. Tools use this for a group's lag.
+//! - With `share_group`, the response reports that group's delivery statistics for each partition.
+//! - With `include_tiers`, the response reports which data is on the local disk and which is in the object
+//!   store.
+//!
+//! All three use tagged fields, which brokers and clients ignore if they do not know the tags (KIP-482).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for the offset of a timestamp, or of a special one: earliest, latest and so on.
+/// Requests each partition's offset for a timestamp, or for a special timestamp such as earliest or latest.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ListOffsets, versions = "1-11", flexible = "6+", response = ListOffsetsResponse)]
 pub struct ListOffsetsRequest {
@@ -16,7 +22,8 @@ pub struct ListOffsetsRequest {
     pub topics: Vec<ListOffsetsTopic>,
     #[kafka(versions = "10+")]
     pub timeout_ms: i32,
-    /// The group whose figures are wanted; empty for none.
+    /// Highwater extension: the share group whose per-partition statistics the response should include. Empty
+    /// for none.
     #[kafka(tag = 10000, tagged = "6+")]
     pub share_group: String,
     #[kafka(tag = 10001, tagged = "6+")]
@@ -39,7 +46,7 @@ pub struct ListOffsetsPartition {
     pub age_at: i64,
 }
 
-/// An offset for each partition asked for.
+/// The offset found for each requested partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-11", flexible = "6+")]
 pub struct ListOffsetsResponse {
@@ -64,59 +71,74 @@ pub struct ListOffsetsPartitionResponse {
     pub offset: i64,
     #[kafka(versions = "4+", default = -1)]
     pub leader_epoch: i32,
-    /// Milliseconds since the record at `age_at`; −1 if there is none, or nobody asked.
+    /// Highwater extension: the age in milliseconds of the record at the request's `age_at` offset. −1 if there
+    /// is no such record, or if the request did not set `age_at`.
     #[kafka(tag = 10000, tagged = "6+", default = -1)]
     pub age_ms: i64,
-    /// What `share_group` does here; empty if it has no members that read the partition.
+    /// Highwater extension: this partition's statistics for the request's `share_group`. Empty if no member of
+    /// that group reads the partition.
     #[kafka(tag = 10001, tagged = "6+")]
     pub share: Vec<SharePartitionFigures>,
-    /// Records from `age_at` on; −1 if nobody asked.
+    /// Highwater extension: the number of records remaining from the request's `age_at` offset onwards. −1 if
+    /// the request did not set `age_at`.
     #[kafka(tag = 10002, tagged = "6+", default = -1)]
     pub left: i64,
-    /// One, if it was asked for and the partition uses the object store.
+    /// Highwater extension: the partition's tiered storage status. Has one element if the request set
+    /// `include_tiers` and the partition uses the object store; otherwise empty.
     #[kafka(tag = 10003, tagged = "6+")]
     pub tiers: Vec<PartitionTiers>,
 }
 
-/// What a partition has on its leader's disk and in the object store.
+/// Highwater extension: the offsets and sizes of a partition's data on its leader's disk and in the object
+/// store.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct PartitionTiers {
-    /// 0: old records are only in the store. 1: the store holds a backup. 2: the replicas download it.
+    /// How the partition uses the object store:
+    ///
+    /// - 0: tiered, so old records exist only in the store.
+    /// - 1: the store holds a backup.
+    /// - 2: the replicas are restoring the partition from the store.
     pub kind: i8,
     pub local_start: i64,
     pub local_bytes: i64,
-    /// −1 before the first upload, like `store_end`.
+    /// The partition's first offset in the object store. Like `store_end`, it is −1 before the first upload.
     pub store_start: i64,
     pub store_end: i64,
     pub store_bytes: i64,
-    /// Bytes that are not uploaded yet.
+    /// The number of bytes that have not been uploaded to the object store yet.
     pub lag_bytes: i64,
-    /// For how long the first of them has waited; 0 if there is none, and −1 if that is unknown.
+    /// How many milliseconds the oldest data not yet uploaded has been waiting. 0 if everything is uploaded,
+    /// and −1 if the time is unknown.
     pub lag_ms: i64,
 }
 
-/// What a share group does with a partition. Times are milliseconds, and −1 if there is nothing to tell.
+/// Highwater extension: a share group's delivery statistics for one partition. Durations are in milliseconds,
+/// and −1 if they do not apply.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct SharePartitionFigures {
-    /// Records that members have.
+    /// The number of records that members have currently acquired.
     pub held: i64,
-    /// For how long the first of them has been held.
+    /// The longest time in milliseconds for which any currently acquired record has been locked; −1 if no
+    /// record is acquired.
     #[kafka(default = -1)]
     pub held_ms: i64,
-    /// Records that pause before their next attempt.
+    /// The number of records that are waiting out a backoff before their next delivery attempt.
     pub pausing: i64,
-    /// When the first of these pauses ends.
+    /// The time in milliseconds until the earliest retry backoff of a record ends; −1 if no record is in
+    /// backoff.
     #[kafka(default = -1)]
     pub next_retry_ms: i64,
-    /// Records that are given up, and whose dead letters are not stored yet.
+    /// The number of records that the group has given up on and whose dead letters are not stored yet.
     pub dying: i64,
-    /// How long the group pauses here, because it gave up too many records.
+    /// The remaining time in milliseconds for which the circuit breaker pauses delivery from this partition,
+    /// because the group gave up on too many records; −1 if delivery is not paused.
     #[kafka(default = -1)]
     pub paused_ms: i64,
     pub attempts: Vec<ShareAttempts>,
 }
 
-/// How many records were delivered how often.
+/// One bucket of a delivery count histogram: the number of `records` that have been delivered `deliveries`
+/// times.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct ShareAttempts {
     pub deliveries: i32,

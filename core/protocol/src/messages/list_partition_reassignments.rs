@@ -1,8 +1,8 @@
-//! ListPartitionReassignments (46): reassignments, listed (KIP-455).
+//! ListPartitionReassignments (46): lists ongoing partition reassignments (KIP-455).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for reassignments under way.
+/// Requests the ongoing partition reassignments.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ListPartitionReassignments, versions = "0", flexible = "0+", response = ListPartitionReassignmentsResponse)]
 pub struct ListPartitionReassignmentsRequest {
@@ -18,7 +18,7 @@ pub struct ListPartitionReassignmentsTopics {
     pub partition_indexes: Vec<i32>,
 }
 
-/// Reassignments under way.
+/// The ongoing partition reassignments, with the replicas being added and removed.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct ListPartitionReassignmentsResponse {

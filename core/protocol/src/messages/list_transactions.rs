@@ -1,8 +1,8 @@
-//! ListTransactions (66): all transactions of a broker (KIP-664).
+//! ListTransactions (66): lists the transactions that a broker coordinates (KIP-664).
 
 use crate::{ErrorCode, Message};
 
-/// Asks for transactions by filters.
+/// Requests the transactions that match the filters.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ListTransactions, versions = "0-2", flexible = "0+", response = ListTransactionsResponse)]
 pub struct ListTransactionsRequest {

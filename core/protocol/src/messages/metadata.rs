@@ -1,11 +1,12 @@
-//! Metadata (3): brokers, topics and their leaders.
+//! Metadata (3): describes brokers, topics and partition leaders.
 //!
-//! One thing is ours: who asks for it is told how old the answer may be, as a broker that is cut off still answers. That stands in
-//! tagged fields, which brokers and clients pass over if they do not know them (KIP-482).
+//! Highwater extension: with `include_age`, the response reports how stale the metadata may be, because a
+//! broker that is disconnected from the controller still responds. The extension uses tagged fields, which
+//! brokers and clients ignore if they do not know the tags (KIP-482).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for brokers and topics; `topics` that are null mean all.
+/// Requests the metadata of brokers and topics. Null `topics` selects all topics.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = Metadata, versions = "0-13", flexible = "9+", response = MetadataResponse)]
 pub struct MetadataRequest {
@@ -29,7 +30,7 @@ pub struct MetadataRequestTopic {
     pub name: Option<String>,
 }
 
-/// Brokers, topics, partitions and who leads them.
+/// The cluster's brokers, and the requested topics with their partitions and leaders.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-13", flexible = "9+")]
 pub struct MetadataResponse {
@@ -45,7 +46,8 @@ pub struct MetadataResponse {
     pub cluster_authorized_operations: i32,
     #[kafka(versions = "13+")]
     pub error_code: ErrorCode,
-    /// For how long the broker has heard from no controller, in milliseconds; −1 if it was not asked, or does not tell.
+    /// Highwater extension: the time in milliseconds since the broker's last contact with a controller. −1 if
+    /// the request did not set `include_age`, or if the broker does not report the time.
     #[kafka(tag = 10000, tagged = "9+", default = -1)]
     pub age_ms: i64,
 }

@@ -1,34 +1,36 @@
-//! Mirror (18521): one step of `highwater mirror`. This request is Highwater's own, like [`super::RestoreRequest`].
+//! Mirror (18521): carries one command of `highwater mirror`. This API is specific to Highwater, like
+//! [`super::RestoreRequest`].
 //!
-//! The active controller answers it, and other nodes forward it there. The crate `highwater-mirror` writes and reads its contents.
+//! The active controller handles the request, and other nodes forward it there. The crate `highwater-mirror`
+//! encodes and decodes the payloads.
 
 use bytes::Bytes;
 
 use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
 
-/// Changes a mirror, or asks about it.
+/// Carries an encoded command that changes a mirror or queries its status.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct MirrorRequest {
     pub command: Bytes,
 }
 
-/// The answer, or why the command is refused.
+/// The encoded reply to a mirror command, or the reason why the command was rejected.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct MirrorResponse {
     pub error_code: ErrorCode,
-    /// The answer. After an error, its message in UTF-8.
+    /// The encoded reply to the command. If `error_code` is an error, the error message in UTF-8 instead.
     pub answer: Bytes,
 }
 
 impl MirrorRequest {
-    /// The API key, next to that of Restore.
+    /// The API key of Mirror, which follows the key of Restore.
     pub const KEY: i16 = 0x4859;
-    /// The only version.
+    /// The only version of the Mirror API.
     pub const VERSION: i16 = 0;
 
-    /// A whole request frame, its length first.
+    /// Encodes the request as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Bytes, EncodeError> {
         let mut w = Writer::with_capacity(self.command.len() + 64);
         w.put_i32(0);
@@ -44,12 +46,12 @@ impl MirrorRequest {
 }
 
 impl MirrorResponse {
-    /// A refusal.
+    /// Creates an error response with the given code and message.
     pub fn refused(error_code: ErrorCode, message: String) -> Self {
         Self { error_code, answer: message.into() }
     }
 
-    /// A whole response frame, its length first.
+    /// Encodes the response as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32) -> Result<Bytes, EncodeError> {
         let mut w = Writer::with_capacity(self.answer.len() + 64);
         w.put_i32(0);
@@ -59,7 +61,7 @@ impl MirrorResponse {
         w.finish()
     }
 
-    /// Reads a response frame without its length.
+    /// Decodes a response frame whose length prefix has been removed.
     pub fn from_frame(frame: &Bytes) -> Result<Self, DecodeError> {
         let mut r = Reader::new(frame);
         let _correlation_id = r.i32()?;

@@ -1,7 +1,11 @@
-//! The messages: one file per API, one struct per message, with Kafka's names.
+//! The messages of the Kafka protocol: one file per API and one struct per message, with Kafka's names.
 //!
-//! Structs are version-free: a field that a version lacks has Kafka's default after decoding, and is not written.
-//! Parts whose names Kafka uses for several things carry their message's name before them.
+//! One struct covers all versions of its message. A field that a version lacks has Kafka's default after
+//! decoding, and is not encoded. If Kafka uses one name for several nested structs, the name of the enclosing
+//! message is prefixed.
+//!
+//! Tagged fields with tags from 10000 up are Highwater extensions, which other brokers and clients ignore
+//! (KIP-482).
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;

@@ -1,8 +1,8 @@
-//! OffsetCommit (8): a group's progress, written.
+//! OffsetCommit (8): commits a group's offsets.
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Offsets that a group has consumed up to.
+/// Commits the offsets up to which a group has consumed.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = OffsetCommit, versions = "2-10", flexible = "8+", response = OffsetCommitResponse)]
 pub struct OffsetCommitRequest {
@@ -36,7 +36,7 @@ pub struct OffsetCommitRequestPartition {
     pub committed_metadata: Option<String>,
 }
 
-/// What became of each commit.
+/// The result of the offset commit for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "2-10", flexible = "8+")]
 pub struct OffsetCommitResponse {

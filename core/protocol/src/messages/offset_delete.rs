@@ -1,8 +1,8 @@
-//! OffsetDelete (47): committed offsets to delete (KIP-496).
+//! OffsetDelete (47): deletes a group's committed offsets (KIP-496).
 
 use crate::{ErrorCode, Message};
 
-/// Committed offsets to delete.
+/// Deletes a group's committed offsets for the listed partitions.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = OffsetDelete, versions = "0", response = OffsetDeleteResponse)]
 pub struct OffsetDeleteRequest {
@@ -21,7 +21,7 @@ pub struct OffsetDeleteRequestPartition {
     pub partition_index: i32,
 }
 
-/// What became of each.
+/// The result of deleting the committed offset for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct OffsetDeleteResponse {

@@ -1,8 +1,9 @@
-//! OffsetFetch (9): a group's progress, read.
+//! OffsetFetch (9): returns a group's committed offsets.
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for committed offsets, of several groups since version 8; null topics mean all.
+/// Requests the committed offsets of one group or, since version 8, of several. Null `topics` selects all
+/// topics.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = OffsetFetch, versions = "1-10", flexible = "6+", response = OffsetFetchResponse)]
 pub struct OffsetFetchRequest {
@@ -42,7 +43,7 @@ pub struct OffsetFetchRequestTopics {
     pub partition_indexes: Vec<i32>,
 }
 
-/// Committed offsets.
+/// The committed offsets of the requested groups and partitions.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-10", flexible = "6+")]
 pub struct OffsetFetchResponse {

@@ -1,8 +1,9 @@
-//! OffsetForLeaderEpoch (23): where a leader epoch ends, so that diverged logs are found out (KIP-101, KIP-320).
+//! OffsetForLeaderEpoch (23): returns the end offset of a leader epoch, which lets the caller detect log
+//! divergence (KIP-101, KIP-320).
 
 use crate::{ErrorCode, Message};
 
-/// Asks where leader epochs end.
+/// Requests the end offset of a leader epoch for each listed partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = OffsetForLeaderEpoch, versions = "2-4", flexible = "4+", response = OffsetForLeaderEpochResponse)]
 pub struct OffsetForLeaderEpochRequest {
@@ -25,7 +26,7 @@ pub struct OffsetForLeaderPartition {
     pub leader_epoch: i32,
 }
 
-/// The end of each epoch.
+/// The end offset of the requested leader epoch for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "2-4", flexible = "4+")]
 pub struct OffsetForLeaderEpochResponse {

@@ -1,10 +1,10 @@
-//! Produce (0): records to partitions, in batches that stay as the producer made them.
+//! Produce (0): appends records to partitions. The broker preserves the producer's batches.
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Records to append.
+/// Appends record batches to partitions.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = Produce, versions = "3-13", flexible = "9+", response = ProduceResponse)]
 pub struct ProduceRequest {
@@ -31,7 +31,7 @@ pub struct PartitionProduceData {
     pub records: Option<Bytes>,
 }
 
-/// What became of each partition's records.
+/// The result of the append for each partition: a base offset or an error.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "3-13", flexible = "9+")]
 pub struct ProduceResponse {

@@ -1,8 +1,8 @@
-//! RemoveRaftVoter (81): a voter to remove (KIP-853).
+//! RemoveRaftVoter (81): removes a voter from the metadata quorum (KIP-853).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// A voter to remove.
+/// Removes a voter from the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = RemoveRaftVoter, versions = "0", flexible = "0+", response = RemoveRaftVoterResponse)]
 pub struct RemoveRaftVoterRequest {
@@ -12,7 +12,7 @@ pub struct RemoveRaftVoterRequest {
     pub voter_directory_id: Uuid,
 }
 
-/// Whether it was removed.
+/// Reports whether the voter was removed from the quorum.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct RemoveRaftVoterResponse {

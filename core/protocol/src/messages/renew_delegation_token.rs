@@ -1,10 +1,10 @@
-//! RenewDelegationToken (39): a token's life, prolonged (KIP-48).
+//! RenewDelegationToken (39): extends the validity of a delegation token (KIP-48).
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Makes a token last longer.
+/// Extends the validity of a delegation token.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = RenewDelegationToken, versions = "1-2", flexible = "2+", response = RenewDelegationTokenResponse)]
 pub struct RenewDelegationTokenRequest {
@@ -12,7 +12,7 @@ pub struct RenewDelegationTokenRequest {
     pub renew_period_ms: i64,
 }
 
-/// Until when.
+/// The new expiry time of the renewed delegation token.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-2", flexible = "2+")]
 pub struct RenewDelegationTokenResponse {

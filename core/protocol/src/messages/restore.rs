@@ -1,42 +1,46 @@
-//! Restore (18520): one step of `highwater restore`. This request is Highwater's own, like [`super::SchemaRegistryRequest`].
+//! Restore (18520): carries one step of `highwater restore`, or a command of `highwater backup`. This API is
+//! specific to Highwater, like [`super::SchemaRegistryRequest`].
 //!
-//! The active controller answers it, and other nodes forward it there. Its contents are metadata, which this crate does not know:
-//! `highwater_core::metadata::restoration` writes and reads them.
+//! The active controller handles the request, and other nodes forward it there. The payloads are opaque to this
+//! crate: `highwater_core::metadata::restoration` encodes and decodes the metadata to restore.
 
 use bytes::Bytes;
 
 use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
 
-/// Asks about a cluster, or restores topics into it.
+/// Requests a summary of the target cluster, restores topics from a backup into that cluster, or carries a
+/// backup command.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct RestoreRequest {
-    /// What to restore. A request without it only asks for the survey of the cluster.
+    /// The encoded metadata to restore, or an encoded command of `highwater backup`. If empty, the request only
+    /// queries a summary of the target cluster.
     pub restoration: Bytes,
-    /// Check the restoration, and change nothing.
+    /// If `true`, the controller validates the restore and changes nothing.
     pub validate_only: bool,
 }
 
-/// What the cluster is like, or what it has done.
+/// The result of a restore or backup command, or the requested summary of the target cluster.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct RestoreResponse {
     pub error_code: ErrorCode,
     #[kafka(nullable = "0+")]
     pub error_message: Option<String>,
-    /// The survey, if the request had no restoration; or the answer to a command of `highwater backup`.
+    /// The encoded summary of the target cluster if the request's `restoration` was empty, or the encoded reply
+    /// to a command of `highwater backup`.
     pub survey: Bytes,
-    /// Where the cluster differs from the backup, in sentences for the operator.
+    /// Messages for the operator that describe where the cluster differs from the backup.
     pub notes: Vec<String>,
 }
 
 impl RestoreRequest {
-    /// The API key, next to that of the schema registry.
+    /// The API key of Restore, which follows the key of SchemaRegistry.
     pub const KEY: i16 = 0x4858;
-    /// The only version.
+    /// The only version of the Restore API.
     pub const VERSION: i16 = 0;
 
-    /// A whole request frame, its length first.
+    /// Encodes the request as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Bytes, EncodeError> {
         let mut w = Writer::with_capacity(self.restoration.len() + 64);
         w.put_i32(0);
@@ -52,12 +56,12 @@ impl RestoreRequest {
 }
 
 impl RestoreResponse {
-    /// A refusal.
+    /// Creates an error response with the given code and message.
     pub fn refused(error_code: ErrorCode, message: String) -> Self {
         Self { error_code, error_message: Some(message), ..Self::default() }
     }
 
-    /// A whole response frame, its length first.
+    /// Encodes the response as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32) -> Result<Bytes, EncodeError> {
         let mut w = Writer::with_capacity(self.survey.len() + 64);
         w.put_i32(0);
@@ -67,7 +71,7 @@ impl RestoreResponse {
         w.finish()
     }
 
-    /// Reads a response frame without its length.
+    /// Decodes a response frame whose length prefix has been removed.
     pub fn from_frame(frame: &Bytes) -> Result<Self, DecodeError> {
         let mut r = Reader::new(frame);
         let _correlation_id = r.i32()?;

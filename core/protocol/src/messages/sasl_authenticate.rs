@@ -1,17 +1,17 @@
-//! SaslAuthenticate (36): steps of a SASL authentication (KIP-152).
+//! SaslAuthenticate (36): carries the messages of a SASL exchange (KIP-152).
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// One step of authentication.
+/// Carries one client message of a SASL exchange.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = SaslAuthenticate, versions = "0-2", flexible = "2+", response = SaslAuthenticateResponse)]
 pub struct SaslAuthenticateRequest {
     pub auth_bytes: Bytes,
 }
 
-/// The answer to it.
+/// Carries the server's next message of a SASL exchange, or the authentication error.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "2+")]
 pub struct SaslAuthenticateResponse {

@@ -1,15 +1,15 @@
-//! SaslHandshake (17): the choice of a SASL mechanism.
+//! SaslHandshake (17): negotiates the SASL mechanism.
 
 use crate::{ErrorCode, Message};
 
-/// Chooses a mechanism.
+/// Selects the SASL mechanism with which the client will authenticate.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = SaslHandshake, versions = "0-1", response = SaslHandshakeResponse)]
 pub struct SaslHandshakeRequest {
     pub mechanism: String,
 }
 
-/// The mechanisms there are.
+/// Reports whether the selected SASL mechanism is accepted, and lists the enabled mechanisms.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1")]
 pub struct SaslHandshakeResponse {

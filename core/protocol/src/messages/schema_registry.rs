@@ -1,22 +1,24 @@
-//! SchemaRegistry (18519): one call of the schema registry's REST API. This request is Highwater's own.
+//! SchemaRegistry (18519): tunnels one call of the schema registry's REST API through the Kafka protocol. This
+//! API is specific to Highwater.
 //!
-//! Commands know a broker's address and login, not the registry's, so the broker answers the same routes here. The request is no
-//! [`crate::Request`], because [`crate::ApiKey`] lists Kafka's APIs and is closed. A broker advertises it only to clients that call
-//! their software [`SchemaRegistryRequest::SOFTWARE`]: other clients never see a key that Kafka does not have.
+//! CLI commands know a broker's address and credentials but not the registry's, so the broker serves the same
+//! routes through this API. The request does not implement [`crate::Request`], because [`crate::ApiKey`] is an
+//! exhaustive enum of Kafka's APIs. A broker advertises the API only to clients whose software name is
+//! [`SchemaRegistryRequest::SOFTWARE`], so other clients never see a key that Kafka lacks.
 
 use bytes::Bytes;
 
 use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
 
-/// An HTTP request to the registry. It acts with the rights of the connection's user.
+/// An HTTP request to the schema registry, which runs with the permissions of the connection's principal.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct SchemaRegistryRequest {
-    /// `GET`, `POST`, `PUT` or `DELETE`.
+    /// The HTTP method: `GET`, `POST`, `PUT` or `DELETE`.
     pub method: String,
-    /// The path and the query, percent-encoded.
+    /// The HTTP request target: the path and query, percent-encoded.
     pub target: String,
-    /// JSON, or nothing.
+    /// The HTTP request body: JSON, or empty.
     pub body: Bytes,
 }
 
@@ -24,23 +26,26 @@ pub struct SchemaRegistryRequest {
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct SchemaRegistryResponse {
-    /// `COORDINATOR_NOT_AVAILABLE` if no leader has answered and another attempt may help; otherwise none, whatever the status.
+    /// `COORDINATOR_NOT_AVAILABLE` if no registry leader responded and a retry may succeed. Otherwise no error,
+    /// regardless of the HTTP status.
     pub error_code: ErrorCode,
     /// The HTTP status.
     pub status: i16,
-    /// JSON; a schema's own text for the routes that end in `/schema`. A refusal has `error_code` and `message`.
+    /// The HTTP response body: JSON, or the plain schema text for routes that end in `/schema`. An error body
+    /// has the fields `error_code` and `message`.
     pub body: Bytes,
 }
 
 impl SchemaRegistryRequest {
-    /// The API key: the letters `HW`, far above the keys of Kafka and of other brokers.
+    /// The API key of SchemaRegistry: the ASCII letters `HW`, far above the keys that Kafka and other brokers
+    /// use.
     pub const KEY: i16 = 0x4857;
-    /// The only version.
+    /// The only version of the SchemaRegistry API.
     pub const VERSION: i16 = 0;
-    /// The `client_software_name` to which a broker advertises the request.
+    /// The `client_software_name` that a client must send in ApiVersions for the broker to advertise this API.
     pub const SOFTWARE: &'static str = "highwater";
 
-    /// A whole request frame, its length first.
+    /// Encodes the request as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Bytes, EncodeError> {
         let mut w = Writer::with_capacity(128);
         w.put_i32(0);
@@ -56,7 +61,7 @@ impl SchemaRegistryRequest {
 }
 
 impl SchemaRegistryResponse {
-    /// A response frame without its length.
+    /// Encodes the response as a frame without the length prefix.
     pub fn frame(&self, correlation_id: i32) -> Result<Bytes, EncodeError> {
         let mut w = Writer::with_capacity(self.body.len() + 16);
         w.put_i32(correlation_id);
@@ -64,7 +69,7 @@ impl SchemaRegistryResponse {
         w.finish()
     }
 
-    /// Reads what [`SchemaRegistryResponse::frame`] has written.
+    /// Decodes a frame that [`SchemaRegistryResponse::frame`] encoded.
     pub fn from_frame(frame: &Bytes) -> Result<Self, DecodeError> {
         let mut r = Reader::new(frame);
         let _correlation_id = r.i32()?;

@@ -1,10 +1,10 @@
-//! ShareAcknowledge (79): acknowledgements of share groups (KIP-932).
+//! ShareAcknowledge (79): acknowledges records for a share group (KIP-932).
 
 use super::produce::NodeEndpoint;
 use super::share_fetch::AcknowledgementBatch;
 use crate::{ErrorCode, Message, Uuid};
 
-/// Acknowledges records.
+/// Acknowledges records that a share group member has acquired, without fetching more.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ShareAcknowledge, versions = "1-2", flexible = "0+", response = ShareAcknowledgeResponse)]
 pub struct ShareAcknowledgeRequest {
@@ -30,7 +30,7 @@ pub struct AcknowledgePartition {
     pub acknowledgement_batches: Vec<AcknowledgementBatch>,
 }
 
-/// What became of each partition's acknowledgements.
+/// The result of the acknowledgements for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-2", flexible = "0+")]
 pub struct ShareAcknowledgeResponse {

@@ -1,11 +1,11 @@
-//! ShareFetch (78): records for share groups (KIP-932).
+//! ShareFetch (78): acquires records for a member of a share group (KIP-932).
 
 use bytes::Bytes;
 
 use super::produce::NodeEndpoint;
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for records to acquire, and acknowledges others.
+/// Acquires records for a share group member, and acknowledges records that the member acquired earlier.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ShareFetch, versions = "1-2", flexible = "0+", response = ShareFetchResponse)]
 pub struct ShareFetchRequest {
@@ -45,17 +45,19 @@ pub struct AcknowledgementBatch {
     pub first_offset: i64,
     pub last_offset: i64,
     pub acknowledge_types: Vec<i8>,
-    /// Why the member did not finish them. Kafka has no place for it, and passes over it.
+    /// Highwater extension: the reason why the member failed to process these records. Kafka has no such field
+    /// and ignores it.
     #[kafka(tag = 10000, tagged = "0+")]
     pub reason: AcknowledgementReason,
-    /// The member gives them back without having worked on them, so that this delivery does not count. Kafka counts it.
+    /// Highwater extension: whether the member releases these records without having tried to process them. If
+    /// `true`, Highwater does not count the delivery; Kafka always counts it.
     #[kafka(tag = 10001, tagged = "0+")]
     pub is_untried: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct AcknowledgementReason {
-    /// The exit code of the command that worked on the record; -1 for none.
+    /// The exit code of the command that processed the record; -1 if there is none.
     #[kafka(default = -1)]
     pub exit_code: i32,
     pub text: String,
@@ -67,7 +69,7 @@ pub struct ShareFetchRequestForgottenTopic {
     pub partitions: Vec<i32>,
 }
 
-/// Records with what was acquired.
+/// The fetched record batches of each partition, and the offset ranges that the member acquired.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-2", flexible = "0+")]
 pub struct ShareFetchResponse {

@@ -1,8 +1,8 @@
-//! ShareGroupDescribe (77): share groups in full (KIP-932).
+//! ShareGroupDescribe (77): describes share groups (KIP-932).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Asks for the state of share groups.
+/// Requests the state, members and assignments of share groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ShareGroupDescribe, versions = "1", flexible = "0+", response = ShareGroupDescribeResponse)]
 pub struct ShareGroupDescribeRequest {
@@ -10,7 +10,7 @@ pub struct ShareGroupDescribeRequest {
     pub include_authorized_operations: bool,
 }
 
-/// Groups with their members.
+/// The state, members and assignments of each requested share group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1", flexible = "0+")]
 pub struct ShareGroupDescribeResponse {

@@ -1,9 +1,9 @@
-//! ShareGroupHeartbeat (76): membership in share groups (KIP-932).
+//! ShareGroupHeartbeat (76): the API through which a member joins, stays in and leaves a share group (KIP-932).
 
 use super::consumer_group_heartbeat::Assignment;
 use crate::{ErrorCode, Message};
 
-/// A member's state and wishes.
+/// A share group member's heartbeat, which reports its epoch and subscription.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = ShareGroupHeartbeat, versions = "1", flexible = "0+", response = ShareGroupHeartbeatResponse)]
 pub struct ShareGroupHeartbeatRequest {
@@ -16,7 +16,7 @@ pub struct ShareGroupHeartbeatRequest {
     pub subscribed_topic_names: Option<Vec<String>>,
 }
 
-/// What the member shall read.
+/// The member's current epoch and, if present, the partitions assigned to the member.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1", flexible = "0+")]
 pub struct ShareGroupHeartbeatResponse {

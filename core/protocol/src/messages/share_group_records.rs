@@ -1,11 +1,11 @@
-//! Records of `__consumer_offsets` about share groups (KIP-932).
+//! The records of `__consumer_offsets` for share groups (KIP-932).
 //!
-//! As those of the classic protocol, each is stored after its version. The versions of the keys are their types: 10 is a
-//! member, 11 a group.
+//! As for classic groups, a 16-bit version precedes each stored key and value. The key's version identifies the
+//! record type: 10 is member metadata, and 11 is group metadata.
 
 use crate::Message;
 
-/// Names a member of a share group.
+/// The key of a share group member's metadata record.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "10")]
 pub struct ShareGroupMemberMetadataKey {
@@ -13,7 +13,7 @@ pub struct ShareGroupMemberMetadataKey {
     pub member_id: String,
 }
 
-/// Who a member is, and what it wants to read.
+/// The value of a share group member's metadata record: the client's identity and its subscribed topics.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct ShareGroupMemberMetadataValue {
@@ -24,14 +24,15 @@ pub struct ShareGroupMemberMetadataValue {
     pub subscribed_topic_names: Vec<String>,
 }
 
-/// Names a share group.
+/// The key of a share group's metadata record.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "11")]
 pub struct ShareGroupMetadataKey {
     pub group_id: String,
 }
 
-/// A share group's epoch, and the topics that it was reckoned with.
+/// The value of a share group's metadata record: the group epoch, and a hash of the topic metadata on which
+/// that epoch is based.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct ShareGroupMetadataValue {

@@ -1,9 +1,9 @@
-//! StreamsGroupDescribe (89): streams groups in full (KIP-1071).
+//! StreamsGroupDescribe (89): describes streams groups (KIP-1071).
 
 use super::{StreamsEndpoint, StreamsKeyValue, StreamsTaskIds, StreamsTaskOffset, StreamsTopicInfo};
 use crate::{ErrorCode, Message};
 
-/// Asks for the state of streams groups.
+/// Requests the state, topology and members of streams groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = StreamsGroupDescribe, versions = "0-1", flexible = "0+", response = StreamsGroupDescribeResponse)]
 pub struct StreamsGroupDescribeRequest {
@@ -13,7 +13,7 @@ pub struct StreamsGroupDescribeRequest {
     pub include_topology_description: bool,
 }
 
-/// Groups with their members.
+/// The state, topology and members of each requested streams group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct StreamsGroupDescribeResponse {
@@ -88,7 +88,7 @@ pub struct StreamsAssignment {
     pub warmup_tasks: Vec<StreamsTaskIds>,
 }
 
-/// An application's processors.
+/// The processor graph of a Kafka Streams application.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct TopologyDescription {
     pub subtopologies: Vec<TopologyDescriptionSubtopology>,

@@ -1,8 +1,10 @@
-//! StreamsGroupHeartbeat (88): the membership of Kafka Streams applications (KIP-1071).
+//! StreamsGroupHeartbeat (88): the API through which an instance of a Kafka Streams application joins, stays in
+//! and leaves its group (KIP-1071).
 
 use crate::{ErrorCode, Message};
 
-/// A member's state. A null means that nothing has changed.
+/// A streams group member's heartbeat, which reports its state. A null field is unchanged since the previous
+/// heartbeat.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = StreamsGroupHeartbeat, versions = "0-1", flexible = "0+", response = StreamsGroupHeartbeatResponse)]
 pub struct StreamsGroupHeartbeatRequest {
@@ -37,7 +39,7 @@ pub struct StreamsGroupHeartbeatRequest {
     pub shutdown_application: bool,
 }
 
-/// The topics that an application reads and writes.
+/// The topology of a Kafka Streams application: the topics that each subtopology reads and writes.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct StreamsTopology {
@@ -46,7 +48,7 @@ pub struct StreamsTopology {
 }
 
 impl StreamsTopology {
-    /// Every topic that it names; some more than once.
+    /// Returns the name of every topic in the topology. A name can appear more than once.
     pub fn topics(&self) -> impl Iterator<Item = &String> {
         self.subtopologies.iter().flat_map(|of| {
             let internal = of.repartition_source_topics.iter().chain(&of.state_changelog_topics);
@@ -69,7 +71,8 @@ pub struct StreamsSubtopology {
     pub copartition_groups: Vec<StreamsCopartitionGroup>,
 }
 
-/// Topics that are joined, as indexes into their subtopology's lists.
+/// A set of topics that must be copartitioned because they are joined, given as indexes into the subtopology's
+/// topic lists.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct StreamsCopartitionGroup {
     pub source_topics: Vec<i16>,
@@ -110,7 +113,7 @@ pub struct StreamsTaskIds {
     pub partitions: Vec<i32>,
 }
 
-/// The tasks that the member shall run.
+/// The member's current epoch, the group's status, and the tasks assigned to the member.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "0+")]
 pub struct StreamsGroupHeartbeatResponse {
@@ -141,7 +144,7 @@ pub struct StreamsGroupHeartbeatResponse {
     pub partitions_by_user_endpoint: Option<Vec<StreamsEndpointPartitions>>,
 }
 
-/// Why a group does not run as usual.
+/// A condition that keeps a streams group from running normally, such as a missing source topic.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct StreamsStatus {
     pub status_code: i8,

@@ -1,10 +1,11 @@
-//! SyncGroup (14): the end of a rebalance of the classic protocol.
+//! SyncGroup (14): the second phase of a rebalance in the classic group protocol, which distributes the
+//! assignment.
 
 use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Asks for the assignment, and from the leader carries it.
+/// Requests the member's assignment. The group leader's request also carries the assignments of all members.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = SyncGroup, versions = "0-5", flexible = "4+", response = SyncGroupResponse)]
 pub struct SyncGroupRequest {

@@ -1,15 +1,15 @@
-//! Records of `__transaction_state`, each stored after its version as 16 bits.
+//! The records of `__transaction_state`. A 16-bit version precedes each stored key and value.
 
 use crate::{Message, Uuid};
 
-/// Names a transaction.
+/// The key of a record in `__transaction_state`: the transactional id.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct TransactionLogKey {
     pub transactional_id: String,
 }
 
-/// A transaction's state.
+/// The value of a record in `__transaction_state`: the state of a transactional id and its latest transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-1", flexible = "1+")]
 pub struct TransactionLogValue {
@@ -29,22 +29,25 @@ pub struct TransactionLogValue {
     pub transaction_start_timestamp_ms: i64,
     #[kafka(tag = 2, tagged = "1+")]
     pub client_transaction_version: i16,
-    /// Ours: counts the transactions of this id.
+    /// Highwater extension: a counter that increases with each transaction of this transactional id.
     #[kafka(tag = 10000, tagged = "1+")]
     pub number: i32,
-    /// Ours: the offset of metadata that have all the partitions.
+    /// Highwater extension: a metadata log offset at which all partitions of the transaction exist.
     #[kafka(tag = 10001, tagged = "1+")]
     pub metadata_offset: i64,
-    /// Ours: why the last epoch ended, if its producer may go on in this one; else 0.
+    /// Highwater extension: the reason why the previous producer epoch ended (1: EndTxn, 2: InitProducerId, 3:
+    /// timeout), if the same producer may continue in the current epoch; otherwise 0.
     #[kafka(tag = 10002, tagged = "1+")]
     pub former_cause: i8,
-    /// Ours: the id of that producer.
+    /// Highwater extension: the producer id that was in use before the last epoch bump. Meaningful only if
+    /// `former_cause` is not 0.
     #[kafka(tag = 10003, tagged = "1+")]
     pub former_producer_id: i64,
-    /// Ours: its epoch.
+    /// Highwater extension: the producer epoch that was in use before the last epoch bump. Meaningful only if
+    /// `former_cause` is not 0.
     #[kafka(tag = 10004, tagged = "1+")]
     pub former_producer_epoch: i16,
-    /// Ours: the `client.id` and the address of the producer.
+    /// Highwater extension: the producer's `client.id` and network address.
     #[kafka(tag = 10005, tagged = "1+")]
     pub client: String,
 }
@@ -53,7 +56,8 @@ pub struct TransactionLogValue {
 pub struct PartitionsSchema {
     pub topic: String,
     pub partition_ids: Vec<i32>,
-    /// Ours: a later topic of this name gets no marker.
+    /// Highwater extension: the topic's id, which ensures that a recreated topic with the same name receives no
+    /// transaction marker.
     #[kafka(tag = 10000, tagged = "1+")]
     pub topic_id: Uuid,
 }

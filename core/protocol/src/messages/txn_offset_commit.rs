@@ -1,8 +1,8 @@
-//! TxnOffsetCommit (28): a group's progress within a transaction (KIP-98, KIP-447, KIP-1319).
+//! TxnOffsetCommit (28): commits a group's offsets as part of a transaction (KIP-98, KIP-447, KIP-1319).
 
 use crate::{ErrorCode, Message, Uuid};
 
-/// Offsets to commit with a transaction.
+/// Commits a group's offsets as part of a transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = TxnOffsetCommit, versions = "0-6", flexible = "3+", response = TxnOffsetCommitResponse)]
 pub struct TxnOffsetCommitRequest {
@@ -38,7 +38,7 @@ pub struct TxnOffsetCommitRequestPartition {
     pub committed_metadata: Option<String>,
 }
 
-/// What became of each.
+/// The result of the transactional offset commit for each partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-6", flexible = "3+")]
 pub struct TxnOffsetCommitResponse {

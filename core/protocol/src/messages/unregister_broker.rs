@@ -1,15 +1,15 @@
-//! UnregisterBroker (64): a broker to forget (KIP-631).
+//! UnregisterBroker (64): removes a broker's registration (KIP-631).
 
 use crate::{ErrorCode, Message};
 
-/// A broker to forget.
+/// Removes a broker's registration from the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = UnregisterBroker, versions = "0", flexible = "0+", response = UnregisterBrokerResponse)]
 pub struct UnregisterBrokerRequest {
     pub broker_id: i32,
 }
 
-/// Whether it was forgotten.
+/// Reports whether the broker was unregistered.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0", flexible = "0+")]
 pub struct UnregisterBrokerResponse {

@@ -1,8 +1,8 @@
-//! UpdateFeatures (57): feature levels (KIP-584).
+//! UpdateFeatures (57): changes finalized feature levels (KIP-584).
 
 use crate::{ErrorCode, Message};
 
-/// Feature levels to finalize.
+/// Finalizes new levels of the listed features.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = UpdateFeatures, versions = "0-2", flexible = "0+", response = UpdateFeaturesResponse)]
 pub struct UpdateFeaturesRequest {
@@ -23,7 +23,7 @@ pub struct FeatureUpdateKey {
     pub upgrade_type: i8,
 }
 
-/// What became of each.
+/// The result of the update, per feature in versions 0 and 1.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "0+")]
 pub struct UpdateFeaturesResponse {

@@ -1,8 +1,8 @@
-//! WriteTxnMarkers (27): markers that end transactions in partitions (KIP-98).
+//! WriteTxnMarkers (27): writes the markers that end transactions to partitions (KIP-98).
 
 use crate::{ErrorCode, Message};
 
-/// Markers to append.
+/// Appends commit or abort markers to partitions.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = WriteTxnMarkers, versions = "1-2", flexible = "1+", response = WriteTxnMarkersResponse)]
 pub struct WriteTxnMarkersRequest {
@@ -26,7 +26,7 @@ pub struct WritableTxnMarkerTopic {
     pub partition_indexes: Vec<i32>,
 }
 
-/// What became of each.
+/// The result of writing each marker, per partition.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "1-2", flexible = "1+")]
 pub struct WriteTxnMarkersResponse {

@@ -1,4 +1,4 @@
-//! Single rules of the wire, each as bytes that a reader can follow.
+//! Tests individual rules of the wire format, each with a short byte literal.
 
 use bytes::Bytes;
 use highwater_protocol::messages::{
@@ -40,7 +40,7 @@ fn known_tagged_fields_are_read_within_their_size() {
     let value = OffsetCommitValue { offset: 7, topic_id: Uuid([9; 16]), ..Default::default() };
     let bytes = value.to_versioned_bytes(4).unwrap();
     assert_eq!(OffsetCommitValue::from_versioned_bytes(&bytes).unwrap(), (value, 4));
-    // a value cut to one byte by its size must not read on beyond it
+    // The tagged field declares a size of one byte, so decoding its value must not read past that byte.
     let cut = [&[0u8; 8][..], &[0; 4], b"\x01", &[0; 8], b"\x01\x00\x01", &[0; 16]].concat();
     assert_eq!(OffsetCommitValue::from_bytes(&cut.into(), 4), Err(DecodeError::Truncated));
 }
@@ -74,7 +74,7 @@ fn lengths_beyond_the_end_are_refused() {
     for body in [&b"\x7f\xff\xff\xf0"[..], b"\0\0\0\x01\x7f\xff", b"\0\0\0\x02\0\x01a"] {
         assert_eq!(decode::<MetadataRequest>(4, body), Err(DecodeError::Truncated));
     }
-    // 2^32 - 2 topics, as a compact count
+    // A compact array length of 2^32 - 2 topics.
     assert_eq!(decode::<MetadataRequest>(12, b"\xff\xff\xff\xff\x0f"), Err(DecodeError::Truncated));
     assert_eq!(decode::<MetadataRequest>(12, b"\xff\xff\xff\xff\x1f"), Err(DecodeError::VarintTooLong));
     assert_eq!(decode::<MetadataRequest>(12, b"\xff\xff\xff\xff\xff\x01"), Err(DecodeError::VarintTooLong));

@@ -1,4 +1,4 @@
-//! Headers, whole frames, and what is served.
+//! Tests request and response headers, complete frames, and the set of supported APIs.
 
 use bytes::Bytes;
 use highwater_protocol::messages::{
@@ -11,12 +11,13 @@ use highwater_protocol::{
     request_frame,
 };
 
-/// A frame without its length, which must be right.
+/// Asserts that the length prefix of `frame` is correct, and returns the frame without the prefix.
 fn unframed(frame: Bytes) -> Bytes {
     assert_eq!(frame[..4], u32::try_from(frame.len() - 4).unwrap().to_be_bytes());
     frame.slice(4..)
 }
 
+/// Builds a request frame without a length prefix: the API key, the version, correlation id 7, and then `rest`.
 fn request(key: i16, version: i16, rest: &[u8]) -> Bytes {
     [&key.to_be_bytes()[..], &version.to_be_bytes(), &7i32.to_be_bytes(), rest].concat().into()
 }
@@ -60,7 +61,7 @@ fn what_is_not_served_is_told_apart() {
     assert_eq!(IncomingRequest::decode(&request(-5, 0, b"")), unsupported(-5, 0));
     assert_eq!(IncomingRequest::decode(&request(3, 999, b"")), unsupported(3, 999));
     assert_eq!(IncomingRequest::decode(&request(0, 2, b"")), unsupported(0, 2));
-    // declared, but not served
+    // A known API, in a version that is not supported.
     assert_eq!(IncomingRequest::decode(&request(38, 0, b"")), unsupported(38, 0));
     let unknown = RequestError::UnsupportedApiVersions { correlation_id: 7 };
     assert_eq!(IncomingRequest::decode(&request(18, 99, b"")), Err(unknown));
@@ -77,7 +78,7 @@ fn api_versions_lists_what_kafka_has_of_one_broker() {
         .iter()
         .map(|api| (api.api_key, api.min_version, api.max_version))
         .collect();
-    // read from a running Apache Kafka 4.3.1; version 6 of TxnOffsetCommit came with 4.4
+    // Captured from a running Apache Kafka 4.3.1. Version 6 of TxnOffsetCommit was added in 4.4.
     let mut kafka = vec![
         (0, 0, 13),
         (1, 4, 18),
@@ -136,11 +137,11 @@ fn api_versions_lists_what_kafka_has_of_one_broker() {
         (80, 0, 1),
         (81, 0, 0),
     ];
-    // share groups, whose requests Apache Kafka 4.4.0 has in these versions
+    // Share groups, in the versions of Apache Kafka 4.4.0.
     kafka.extend([(76, 1, 1), (77, 1, 1), (78, 1, 2), (79, 1, 2), (90, 0, 1), (91, 0, 0), (92, 0, 0)]);
-    // groups that the broker assigns
+    // Groups with broker-side assignment.
     kafka.extend([(69, 0, 1), (88, 0, 1), (89, 0, 1)]);
-    // delegation tokens
+    // Delegation tokens.
     kafka.extend([(38, 1, 3), (39, 1, 2), (40, 1, 2), (41, 1, 3)]);
     kafka.sort_unstable();
     assert_eq!(listed, kafka);
@@ -172,7 +173,7 @@ fn api_versions_answers_with_the_old_header_always() {
     let response = api_versions_response(3, &Features::default());
     let header = ResponseHeader { key: ApiKey::ApiVersions, version: 3, correlation_id: 1 };
     let frame = unframed(header.frame(&response).unwrap());
-    // the error code follows the correlation id without tagged fields between
+    // The error code directly follows the correlation id, with no tagged fields in between.
     assert_eq!(frame[..6], [0, 0, 0, 1, 0, 0]);
     assert_eq!(decode_response::<ApiVersionsRequest>(&frame, 3), Ok((1, response)));
 }

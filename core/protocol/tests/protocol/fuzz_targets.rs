@@ -1,10 +1,11 @@
-//! The fuzz targets are a workspace that stable builds do not see; this keeps their list whole.
+//! Checks that every API has a fuzz target. The targets live in a separate workspace that builds on stable Rust
+//! do not compile, so a missing target would go unnoticed.
 
 use highwater_protocol::API_TABLE;
 
 const MANIFEST: &str = include_str!("../../fuzz/Cargo.toml");
 
-/// `JoinGroup` becomes `join_group`.
+/// Converts an API name to the name of its fuzz target: `JoinGroup` becomes `join_group`.
 fn target(name: &str) -> String {
     let mut target = String::new();
     for (i, c) in name.char_indices() {

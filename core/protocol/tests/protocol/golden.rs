@@ -1,4 +1,5 @@
-//! What real clients and Apache Kafka said to each other, read and written again byte for byte.
+//! Decodes frames captured between real clients and Apache Kafka, and checks that encoding them again yields
+//! the same bytes.
 
 use crate::common::{Codec, codecs};
 use bytes::Bytes;
@@ -18,7 +19,8 @@ const CLIENTS: [(&str, &str); 7] = [
     ("sarama", include_str!("golden_frames/sarama.txt")),
 ];
 
-/// One line: a frame without its length.
+/// A captured request or response frame without its length prefix, parsed from one line of a file in
+/// `golden_frames/`.
 struct Golden {
     line: String,
     key: ApiKey,
@@ -30,12 +32,12 @@ struct Golden {
 impl Golden {
     fn parse(client: &str, line: &str) -> Self {
         let [api, version, direction, hex] = line.split(' ').collect::<Vec<_>>()[..] else {
-            panic!("not four words: {line}")
+            panic!("expected four fields: {line}")
         };
         let byte = |i| u8::from_str_radix(&hex[i..i + 2], 16).expect("hexadecimal digits");
         Self {
             line: format!("{client}: {api} {version} {direction}"),
-            key: *ApiKey::ALL.iter().find(|key| key.name() == api).expect("a name of Kafka's"),
+            key: *ApiKey::ALL.iter().find(|key| key.name() == api).expect("a Kafka API name"),
             version: version.parse().expect("a version"),
             is_request: direction == "request",
             frame: (0..hex.len()).step_by(2).map(byte).collect(),
@@ -47,14 +49,18 @@ impl Golden {
         codecs.iter().find(of_this).expect("every golden message is declared")
     }
 
-    /// librdkafka 2.16.0 writes "no topics" as four zero bytes where one is due: null topics and two flags, by
-    /// chance what it means, no tagged fields, and the rest of the request left over. Kafka takes it.
+    /// Returns the number of bytes that should remain after this frame is decoded: 0, except for one quirk of
+    /// librdkafka.
+    ///
+    /// librdkafka 2.16.0 encodes the null topic array of a Metadata request as four zero bytes instead of one.
+    /// By chance these decode as intended: null topics, two flags and no tagged fields. The last three bytes of
+    /// the request remain unread. Kafka accepts such a request.
     fn left_over(&self) -> usize {
         let all_topics = self.key == ApiKey::Metadata && self.frame.ends_with(&[0, 0, 0, 0, 1, 0, 0]);
         if self.is_request && self.version == 13 && all_topics { 3 } else { 0 }
     }
 
-    /// The frame's body, as headers are laid out by KIP-482 and KIP-511.
+    /// Returns the frame's body, after skipping the header as KIP-482 and KIP-511 define it.
     fn body(&self, codec: &Codec) -> Bytes {
         let flexible = codec.flexible.contains(self.version);
         let mut r = Reader::new(&self.frame);
@@ -73,7 +79,8 @@ impl Golden {
     }
 }
 
-/// All but what franz-go asks first: a version of ApiVersions that Kafka 4.3.1 does not know either.
+/// Returns all captured frames except ApiVersions version 5, which franz-go sends first and which neither
+/// Highwater nor Kafka 4.3.1 supports.
 fn goldens() -> impl Iterator<Item = Golden> {
     all_goldens().filter(|golden| (golden.key, golden.version) != (ApiKey::ApiVersions, 5))
 }
@@ -117,7 +124,7 @@ fn an_unknown_version_of_api_versions_is_answered_as_kafka_does() {
     let too_new = |is_request| {
         all_goldens()
             .find(|g| (g.key, g.version, g.is_request) == (ApiKey::ApiVersions, 5, is_request))
-            .expect("franz-go begins with version 5")
+            .expect("franz-go starts with version 5")
     };
     let Err(RequestError::UnsupportedApiVersions { correlation_id }) =
         IncomingRequest::decode(&too_new(true).frame)
@@ -129,6 +136,6 @@ fn an_unknown_version_of_api_versions_is_answered_as_kafka_does() {
         let (_, response) = decode_response::<ApiVersionsRequest>(&frame, 0).unwrap();
         assert_eq!(response.error_code, ErrorCode::UnsupportedVersion);
         let listed = response.api_keys.iter().any(|api| api.api_key == ApiKey::ApiVersions.code());
-        assert!(listed, "a client must find a version of ApiVersions to ask again with");
+        assert!(listed, "a client must find a version of ApiVersions to retry with");
     }
 }

@@ -1,7 +1,9 @@
-//! A million broken requests: none makes a decoder panic, or allocate more than its bytes justify.
+//! Checks with a million malformed requests that no decoder panics or allocates more memory than the input size
+//! justifies.
 //!
-//! The limit is the reader's own promise: arrays within [`Reader::memory_max`], and beside them strings and bytes,
-//! which are copies of the input and so no longer than it. The binary's allocator counts what its thread holds.
+//! The limit is the reader's own guarantee: arrays stay within [`Reader::memory_max`], and strings and byte
+//! fields are copies of the input, so together they are no larger than the input. This test binary's global
+//! allocator counts the allocated bytes per thread.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -23,7 +25,7 @@ fn count(change: isize) {
     HELD_MAX.set(HELD_MAX.get().max(HELD.get()));
 }
 
-// SAFETY: every call is handed on to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
@@ -39,19 +41,20 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// What `work` returns, and the most memory that it held at once.
+/// Runs `work`, and returns its result and the peak number of bytes that it had allocated.
 fn measure<T>(work: impl FnOnce() -> T) -> (T, usize) {
     HELD.set(0);
     HELD_MAX.set(0);
     let done = work();
-    (done, usize::try_from(HELD_MAX.get()).expect("it begins at 0"))
+    (done, usize::try_from(HELD_MAX.get()).expect("the peak starts at 0"))
 }
 
+/// Returns the most bytes that a decoder may allocate for an input of `len` bytes.
 fn held_max(len: usize) -> usize {
     Reader::memory_max(len) + len
 }
 
-/// A small generator with a fixed seed (xorshift64*), so that a failure can be looked at again.
+/// A small pseudorandom generator (xorshift64*). Tests use a fixed seed, so failures are reproducible.
 struct Random(u64);
 
 impl Random {
@@ -71,7 +74,7 @@ impl Random {
     }
 }
 
-/// Numbers that lengths and counts go wrong with.
+/// Encoded boundary values that `mutate` writes into a message to corrupt its lengths and counts.
 const LENGTHS: [&[u8]; 12] = [
     b"\x7f\xff\xff\xff",
     b"\x7f\xff\xff\xf0",
@@ -103,7 +106,7 @@ fn mutate(message: &mut Vec<u8>, random: &mut Random) {
             message.splice(at..at, random.bytes(n));
         }
         6 => {
-            // a part over and over, as the elements of a long array would be
+            // Repeat a slice many times, to resemble the elements of a long array.
             let part = message[at..(at + 1 + random.below(12)).min(message.len())].to_vec();
             message.splice(at..at, part.repeat(random.below(40)));
         }
@@ -115,7 +118,7 @@ fn mutate(message: &mut Vec<u8>, random: &mut Random) {
     }
 }
 
-/// A request's frame around a body.
+/// Prefixes `body` with a request header. Returns `None` unless `codec` is the request of an advertised API.
 fn frame(codec: &Codec, version: i16, body: &[u8]) -> Option<Bytes> {
     let key = codec.key.filter(|_| codec.is_request)?;
     Api::of(key)?.advertised?;
@@ -130,20 +133,23 @@ fn frame(codec: &Codec, version: i16, body: &[u8]) -> Option<Bytes> {
     Some(frame.into())
 }
 
+/// Decodes `body` and returns the result. Asserts that decoding stays within the allocation limit, that
+/// re-encoding is stable, and that `IncomingRequest::decode` accepts the same inputs as the derived decoder.
 fn check(codec: &Codec, version: i16, body: Vec<u8>) -> Result<(), DecodeError> {
     let body = Bytes::from(body);
     let (declared, held) = measure(|| (codec.decode)(&body, version));
-    assert!(held <= held_max(body.len()), "{} {version} held {held} bytes for {body:?}", codec.name);
+    assert!(held <= held_max(body.len()), "{} {version} allocated {held} bytes for {body:?}", codec.name);
     if declared.is_ok() {
-        let once = (codec.recode)(&body, version).expect("it was read before").bytes;
-        let twice = (codec.recode)(&once, version).expect("what was written is read").bytes;
+        let once = (codec.recode)(&body, version).expect("the body was just decoded").bytes;
+        let twice = (codec.recode)(&once, version).expect("an encoded message can be decoded").bytes;
         assert_eq!(once, twice, "{} {version}", codec.name);
     }
     if let Some(frame) = frame(codec, version, &body) {
         let (incoming, held) = measure(|| IncomingRequest::decode(&frame));
-        assert!(held <= held_max(frame.len()), "{} {version} held {held} bytes for {frame:?}", codec.name);
+        assert!(held <= held_max(frame.len()), "{} {version} allocated {held} bytes for {frame:?}", codec.name);
         match declared {
-            // a view needs no memory, so it need not refuse
+            // A zero-copy view allocates nothing, so it may accept a message that is too large for the derived
+            // decoder.
             Err(DecodeError::TooLarge) => {}
             Err(_) => {
                 assert!(matches!(incoming, Err(RequestError::Malformed(_))), "{} {version}", codec.name);
@@ -154,7 +160,8 @@ fn check(codec: &Codec, version: i16, body: Vec<u8>) -> Result<(), DecodeError> 
     declared
 }
 
-/// Runs `inputs` broken messages through the decoders of `codecs`, turn about; tells how many were read all the same.
+/// Feeds `inputs` mutated messages to the decoders of `codecs` in round-robin order. Returns the number of
+/// messages that still decoded successfully.
 fn check_mutations(codecs: &[Codec], inputs: usize, seed: u64) -> usize {
     let mut random = Random(seed);
     let pairs: Vec<_> =
@@ -180,7 +187,8 @@ fn check_mutations(codecs: &[Codec], inputs: usize, seed: u64) -> usize {
 fn a_million_broken_requests_are_taken_calmly() {
     let requests: Vec<_> = codecs().into_iter().filter(|codec| codec.is_request).collect();
     let accepted = check_mutations(&requests, 1_000_000, 1);
-    // neither all nor none: the mutations are neither harmless nor senseless
+    // If nearly all or nearly none were accepted, the mutations would be too weak or too destructive to test
+    // anything.
     assert!((50_000..950_000).contains(&accepted), "{accepted} were accepted");
 }
 
@@ -220,12 +228,12 @@ fn a_large_message_that_is_all_overhead_is_refused() {
     let large = topics(1_000_000);
     let (read, held) = decode(&large);
     assert_eq!(read, Err(DecodeError::TooLarge));
-    assert!(held < 1024, "refused only after {held} bytes were held");
+    assert!(held < 1024, "rejected only after allocating {held} bytes");
 }
 
 #[test]
 fn a_count_that_lies_costs_nothing() {
-    // 4 bytes that make the kafka-protocol crate ask for 155 GB
+    // These 4 bytes make the kafka-protocol crate try to allocate 155 GB.
     let (read, held) = measure(|| MetadataRequest::from_bytes(&Bytes::from_static(b"\x7f\xff\xff\xf0"), 5));
     assert_eq!((read, held), (Err(DecodeError::Truncated), 0));
 }

@@ -1,4 +1,5 @@
-//! Produce requests that come in piece by piece, and lose the records that are too long on their way.
+//! Tests `IncomingProduce`, which parses a Produce request as its bytes arrive and discards all but a prefix of
+//! any oversized `records` field.
 
 use bytes::Bytes;
 use highwater_protocol::incoming_produce::{Cut, IncomingProduce};
@@ -11,6 +12,8 @@ use proptest::prelude::*;
 const KEPT: usize = 7;
 const MAX: usize = 100;
 
+/// Builds a Produce request. `topics` lists the length of each partition's `records` field per topic; `None`
+/// makes the field null.
 fn request(version: i16, topics: &[Vec<Option<usize>>]) -> ProduceRequest {
     let by_id = version >= 13;
     let topic = |(index, partitions): (usize, &Vec<Option<usize>>)| TopicProduceData {
@@ -32,7 +35,8 @@ fn request(version: i16, topics: &[Vec<Option<usize>>]) -> ProduceRequest {
     }
 }
 
-/// Receives a body in pieces of so many bytes, as a connection does; what is kept of it.
+/// Simulates a connection that receives the request body `sent` in fixed-size reads and discards oversized
+/// records. Returns the bytes that remain.
 fn receive(
     version: i16,
     sent: &[u8],
@@ -53,14 +57,14 @@ fn receive(
             left_out = bytes - here;
         }
     }
-    assert_eq!(left_out, 0, "more was left out than the request has");
+    assert_eq!(left_out, 0, "the range to discard extends past the end of the request");
     kept
 }
 
 fn records(version: i16, body: Vec<u8>) -> Vec<(i32, Option<Bytes>)> {
     let frame = Bytes::from(body);
     let mut r = Reader::new(&frame);
-    let view = ProduceView::decode(&mut r, version).expect("it stays a produce request");
+    let view = ProduceView::decode(&mut r, version).expect("the remaining bytes are a valid produce request");
     assert_eq!(r.remaining(), 0);
     view.partitions().map(|p| (p.partition.index, p.partition.records)).collect()
 }
@@ -68,7 +72,8 @@ fn records(version: i16, body: Vec<u8>) -> Vec<(i32, Option<Bytes>)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// Long records are cut to their beginning, everything else stays, however the bytes come.
+    /// Oversized records are truncated to a prefix and all other bytes are preserved, regardless of the read
+    /// size.
     #[test]
     fn only_long_records_are_cut(
         version in 3..=13_i16,
@@ -84,7 +89,7 @@ proptest! {
         prop_assert_eq!(records(version, kept), expected);
     }
 
-    /// Whatever comes, it is read without a panic, and nothing is left out that is not there.
+    /// Arbitrary input causes no panic, and a discarded range never starts before the retained prefix ends.
     #[test]
     fn garbage_is_passed_on(version in 3..=13_i16, sent in prop::collection::vec(any::<u8>(), 0..300), piece in 1..64_usize) {
         let mut walk = IncomingProduce::new(version);

@@ -1,4 +1,5 @@
-//! The codec from outside: frames of real clients, round trips, hostile input.
+//! Tests the codec through its public API, with frames captured from real clients, round trips and malformed
+//! input.
 
 mod codec;
 mod common;

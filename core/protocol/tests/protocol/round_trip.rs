@@ -1,4 +1,5 @@
-//! Every message in every version: what is read is written again byte for byte.
+//! Property tests: in every version of every message, decoding and encoding again reproduces the input byte for
+//! byte.
 
 use crate::common::{Codec, Wire, codecs};
 use bytes::Bytes;
@@ -24,7 +25,7 @@ fn check_every_cut(codec: &Codec, version: i16, choices: &[u8]) {
     for n in 0..wire.len() {
         assert!(
             (codec.decode)(&wire.slice(..n), version).is_err(),
-            "{} version {version} of {} bytes cut to {n}",
+            "{} version {version} of {} bytes truncated to {n}",
             codec.name,
             wire.len()
         );

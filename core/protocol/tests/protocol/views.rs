@@ -1,4 +1,5 @@
-//! Produce and Fetch have views and writers of their own; here they are held against the declarations.
+//! Checks the hand-written views and response writers of Produce, Fetch and ShareFetch against the derived
+//! codecs of the same messages.
 
 use bytes::Bytes;
 use highwater_protocol::fetch::{FetchResponseWriter, FetchView};
@@ -57,7 +58,7 @@ fn a_produce_view_sees_what_the_declaration_reads() {
             (2, name("b"), 5, Some(Bytes::from_static(b"five"))),
         ];
         assert_eq!(seen, expected);
-        // the records are the frame's own memory
+        // The records are not copied: they point into the frame.
         assert!(frame.as_ptr_range().contains(&seen[2].3.as_ref().unwrap().as_ptr()));
     }
 }
@@ -70,7 +71,7 @@ fn a_cut_produce_request_is_refused() {
             let cut = frame.slice(..n);
             assert!(
                 ProduceView::decode(&mut Reader::new(&cut), version).is_err(),
-                "version {version} cut at {n}"
+                "version {version} truncated at {n}"
             );
         }
     }
@@ -196,7 +197,7 @@ fn a_cut_fetch_request_is_refused() {
             let cut = frame.slice(..n);
             assert!(
                 FetchView::decode(&mut Reader::new(&cut), version).is_err(),
-                "version {version} cut at {n}"
+                "version {version} truncated at {n}"
             );
         }
     }

@@ -1,4 +1,5 @@
-//! Shared by the tests: every declared message as a pair of functions over bytes, and bytes made from the schemas.
+//! Shared test support: type-erased codec functions for every declared message, and a generator that builds
+//! valid encoded messages from their schemas.
 #![allow(dead_code, reason = "each test uses its part of it")]
 
 use bytes::{BufMut, Bytes};
@@ -7,31 +8,32 @@ use highwater_protocol::messages::*;
 use highwater_protocol::schema::{FieldSchema, Schema, Type, VersionRange};
 use highwater_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader};
 
-/// Longer than a length of one byte can say.
+/// A string whose compact length needs more than one byte.
 const LONG: &str = match std::str::from_utf8(&[b'x'; 200]) {
     Ok(text) => text,
     Err(_) => panic!("x is UTF-8"),
 };
 
-/// One declared message.
+/// The properties and type-erased codec functions of one message type, so that tests can iterate over all
+/// messages.
 pub(crate) struct Codec {
     pub(crate) name: &'static str,
-    /// The API that it belongs to, if it does.
+    /// The API of the message. `None` for stored records, embedded payloads and Highwater's own APIs.
     pub(crate) key: Option<ApiKey>,
     pub(crate) is_request: bool,
     pub(crate) ty: Type,
     pub(crate) versions: VersionRange,
     pub(crate) flexible: VersionRange,
-    /// Reads a message and writes it again.
+    /// Decodes a message in the given version and encodes it again.
     pub(crate) recode: fn(&Bytes, i16) -> Result<Recoded, DecodeError>,
-    /// Reads a message and drops it.
+    /// Decodes a message in the given version and discards the value.
     pub(crate) decode: fn(&Bytes, i16) -> Result<(), DecodeError>,
 }
 
-/// What became of a message that was read and written again.
+/// The result of decoding a message and encoding it again.
 pub(crate) struct Recoded {
     pub(crate) bytes: Bytes,
-    /// How many bytes were left over when it was read.
+    /// The number of input bytes that remained after the message was decoded.
     pub(crate) left_over: usize,
 }
 
@@ -49,7 +51,7 @@ impl Codec {
                 let mut r = Reader::new(bytes);
                 let message = M::decode(&mut r, version)?;
                 let bytes =
-                    message.to_bytes(version).expect("what was read in a version can be written in it");
+                    message.to_bytes(version).expect("a decoded message can be encoded in the same version");
                 Ok(Recoded { bytes, left_over: r.remaining() })
             },
             decode: |bytes, version| M::from_bytes(bytes, version).map(drop),
@@ -83,7 +85,7 @@ macro_rules! codecs_of_apis {
 
 highwater_protocol::for_each_api!(codecs_of_apis);
 
-/// Every declared message.
+/// Returns a codec for each message type under test.
 pub(crate) fn codecs() -> Vec<Codec> {
     let mut codecs = codecs_of_apis();
     codecs.extend([
@@ -105,7 +107,8 @@ pub(crate) fn codecs() -> Vec<Codec> {
     codecs
 }
 
-/// Where choices come from: bytes, then zeroes. Fewer or smaller bytes make a smaller message, so failures shrink.
+/// The generator's source of randomness: yields the given bytes, then zeros. Fewer or smaller bytes produce a
+/// smaller message, so proptest can shrink failures.
 pub(crate) struct Choices<'a>(pub(crate) &'a [u8]);
 
 impl Choices<'_> {
@@ -120,14 +123,16 @@ impl Choices<'_> {
     }
 }
 
-/// Writes a well-formed message by its schema alone, knowing nothing of the code that the derive macro made.
+/// Generates a well-formed encoded message from its schema alone, independently of the code that the derive
+/// macro generates.
 pub(crate) struct Wire<'a> {
     pub(crate) out: Vec<u8>,
     pub(crate) format: Format,
     pub(crate) choices: Choices<'a>,
-    /// Whether each flexible struct ends in a tagged field that nobody knows.
+    /// Whether to append an unknown tagged field to each flexible struct.
     pub(crate) unknown_tags: bool,
-    /// Counts the arrays down to the one that is made long, and says how long.
+    /// A pending request for one long array: the number of arrays that precede it, and its length. Becomes
+    /// `None` once that array is written.
     long_array: Option<(usize, usize)>,
 }
 
@@ -140,8 +145,8 @@ impl<'a> Wire<'a> {
         wire.out
     }
 
-    /// A message in which the arrays are empty, but for those around and of array number `index`, which has `length`
-    /// elements; none if there is no such array.
+    /// Generates a message whose array number `index`, in encoding order, has `length` elements. Earlier arrays
+    /// have one element, and later arrays are empty. Returns `None` if the message has no such array.
     pub(crate) fn long_array(codec: &Codec, version: i16, index: usize, length: usize) -> Option<Vec<u8>> {
         let mut wire = Self {
             out: Vec::new(),
@@ -154,7 +159,8 @@ impl<'a> Wire<'a> {
         wire.long_array.is_none().then_some(wire.out)
     }
 
-    /// `filled` values differ from every default, as tagged fields with their default are not written.
+    /// Writes a value of type `ty`. With `non_default`, the value differs from every default. Tagged fields
+    /// need that, because the encoder omits a tagged field that has its default value.
     fn value(&mut self, ty: &Type, nullable: bool, filled: bool) {
         let null = nullable && !filled && self.choices.byte() % 4 == 1;
         match ty {
@@ -172,7 +178,7 @@ impl<'a> Wire<'a> {
                 self.out.put_f64(value);
             }
             Type::ErrorCode => {
-                // the first two are −1 and 0
+                // The first two error codes are −1 and 0, which may be defaults.
                 let least = if filled { 2 } else { 0 };
                 let codes = &ErrorCode::ALL[least..];
                 let code = codes[usize::from(self.choices.byte()) % codes.len()];
