@@ -1,8 +1,11 @@
-//! When two record keys are the same, for streams and for bound tokens.
+//! Decides when two record keys are equal, for the key filters of event streams and for tokens that are bound
+//! to a key.
 //!
-//! Version 2 stores a JSON key with its quotes, a Kafka client writes the same text without them, and a serializer puts a schema's id
-//! before it. Each stored key has exactly one name, so no record belongs to two bound keys. The name goes by the bytes' form;
-//! the stream of a bound token also asks the key's schema.
+//! The same key can be stored in several forms: version 2 of the REST API stores a JSON key with its quotes, a
+//! Kafka client writes the same text without them, and a schema serializer prefixes a schema id. Keys are
+//! therefore compared by their *name*, which is the text without this framing. Each stored key has exactly one
+//! name, so no record belongs to two bound keys. The name depends only on the form of the bytes; the stream of
+//! a bound token additionally checks the key's schema.
 
 use crate::formats::{framed_string, string_payload};
 use highwater_core::batch::{Header, Record};
@@ -11,34 +14,37 @@ use highwater_schema::json::{self, Value};
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Whether a writer has sent this name as it is, or as the JSON string that the port makes of it. Other spellings have the same
-/// name, but compaction and consumers take each for another key.
+/// Returns whether the key bytes `sent` are either `name` itself or the JSON string that the HTTP API would
+/// store for `name`. Other spellings can have the same name, but compaction and consumers treat each spelling
+/// as a different key.
 pub fn is_usual_spelling(sent: &[u8], name: &str) -> bool {
     let mut quoted = String::new();
     json::write_string(&mut quoted, name);
     let mut stored = String::new();
     for character in quoted.chars() {
         match character.encode_utf16(&mut [0; 2]) {
-            [high, low] => write!(stored, "\\u{high:04X}\\u{low:04X}").expect("a string takes all text"),
+            [high, low] => write!(stored, "\\u{high:04X}\\u{low:04X}").expect("writing to a String cannot fail"),
             _ => stored.push(character),
         }
     }
     sent == name.as_bytes() || sent == stored.as_bytes()
 }
 
-/// Whether a header names the schema of the key, which then has no id in front.
+/// Returns whether a header identifies the key's schema. In that case the key bytes have no schema id prefix.
 pub fn has_schema_header(headers: &[Header]) -> bool {
     headers.iter().any(|header| header.key == KEY_HEADER.as_bytes())
 }
 
-/// The [`name`] of a record's key, wherever its schema's id is.
+/// Returns the [`name`] of a record's key, whether the key's schema id is a prefix or in a header. Returns
+/// `None` for a null key.
 pub fn name_in(record: &Record) -> Option<Cow<'_, [u8]>> {
     let stored = record.key.as_deref()?;
     let text = if has_schema_header(&record.headers) { string_payload(stored) } else { None };
     Some(text.map_or_else(|| name(stored), Cow::Borrowed))
 }
 
-/// The text of a key that is a JSON string or a string with a schema. Any other key is its own name.
+/// Returns the name by which a stored key is compared: the text of a JSON string or of a schema-framed string,
+/// and otherwise the stored bytes themselves.
 pub fn name(stored: &[u8]) -> Cow<'_, [u8]> {
     let [b'"', text @ .., b'"'] = stored else { return framed_string(stored).unwrap_or(stored).into() };
     if !text.iter().any(|byte| matches!(byte, b'"' | b'\\')) {

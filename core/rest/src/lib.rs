@@ -1,7 +1,5 @@
-//! Records over HTTP in the form of Confluent's REST Proxy, and as server-sent events: routes, bodies and answers, without IO.
-//!
-//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
-//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! The IO-free part of the HTTP API for records: routing, request parsing and response bodies. The API is
+//! compatible with Confluent's REST Proxy, and also streams records as server-sent events.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]

@@ -1,19 +1,20 @@
-//! Media types. In version 2 they say how keys and values are embedded in a body.
+//! Media types and content negotiation. In version 2 of the REST API, the media type specifies how keys and
+//! values are embedded in a body.
 
 use crate::{Code, Problem};
 use highwater_schema::json::shortened;
 
-/// A body of version 2 that has no records.
+/// The media type of version 2 bodies that contain no records.
 pub const V2: &str = "application/vnd.kafka.v2+json";
-/// Every body of version 3.
+/// The media type of all version 3 bodies.
 pub const JSON: &str = "application/json";
-/// Server-sent events.
+/// The media type of server-sent events.
 pub const EVENTS: &str = "text/event-stream";
 
-/// How keys and values are embedded in a body.
+/// The encoding of record keys and values inside a JSON request or response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// As Base64.
+    /// Keys and values are Base64 strings.
     Binary,
     Json,
     Avro,
@@ -24,7 +25,7 @@ pub enum Format {
 impl Format {
     const ALL: [Self; 5] = [Self::Binary, Self::Json, Self::Avro, Self::JsonSchema, Self::Protobuf];
 
-    /// The name in a consumer's settings.
+    /// Returns the value that selects this format in the `format` setting of a consumer instance.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Binary => "binary",
@@ -35,12 +36,12 @@ impl Format {
         }
     }
 
-    /// The format of this name, in any case.
+    /// Returns the format with the given name, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
     }
 
-    /// The type of a body with such records.
+    /// Returns the media type of a body whose records have this format.
     pub const fn media_type(self) -> &'static str {
         match self {
             Self::Binary => "application/vnd.kafka.binary.v2+json",
@@ -52,7 +53,7 @@ impl Format {
     }
 }
 
-/// Whether a header's value is this type, with any parameters.
+/// Returns whether the header value names the media type `media`, ignoring case and parameters.
 fn is(value: &str, media: &str) -> bool {
     value.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(media)
 }
@@ -64,7 +65,7 @@ fn format_of(content_type: &str) -> Option<Format> {
     Format::ALL.into_iter().find(|format| is(content_type, format.media_type()))
 }
 
-/// The format of a type of version 1. There, a type that names no format means Base64.
+/// Returns the format of a version 1 media type. In version 1, a media type that names no format means Base64.
 fn format_of_v1(content_type: &str) -> Option<Format> {
     if is(content_type, "application/vnd.kafka.v1+json") || is(content_type, "application/vnd.kafka+json") {
         return Some(Format::Binary);
@@ -84,14 +85,15 @@ fn unsupported(content_type: Option<&str>, advice: &str) -> Problem {
     Problem::new(Code::WrongMediaType, message)
 }
 
-/// The format of the records that are written. It is never guessed, since a string can be both JSON and Base64.
+/// Returns the format of the records in a produce request, from its `Content-Type`. The format is never
+/// guessed, because a string can be both valid JSON and Base64.
 pub fn format_of_records(content_type: Option<&str>) -> Result<Format, Problem> {
     let advice = "For keys and values in JSON send Content-Type: application/json, and for Base64 \
                   application/vnd.kafka.binary.v2+json. With a schema, write avro, jsonschema or protobuf for binary.";
     content_type.and_then(format_of).ok_or_else(|| unsupported(content_type, advice))
 }
 
-/// Refuses a body that is declared to be something other than JSON.
+/// Rejects a body whose `Content-Type` is not a supported JSON type. A missing header is accepted.
 pub fn expect_json(content_type: Option<&str>) -> Result<(), Problem> {
     if content_type.is_none_or(|given| is(given, V2) || format_of(given).is_some()) {
         return Ok(());
@@ -99,7 +101,8 @@ pub fn expect_json(content_type: Option<&str>) -> Result<(), Problem> {
     Err(unsupported(content_type, "Send Content-Type: application/json."))
 }
 
-/// Whether an `Accept` header names this very type, with a weight above zero.
+/// Returns whether an `Accept` header lists exactly the type `media` with a weight above zero. Wildcards are
+/// not expanded.
 pub fn lists(accept: &str, media: &str) -> bool {
     let is_zero_weight = |parameter: &str| {
         let weight = parameter.trim().strip_prefix("q=");
@@ -108,14 +111,16 @@ pub fn lists(accept: &str, media: &str) -> bool {
     accept.split(',').any(|range| is(range, media) && !range.split(';').any(is_zero_weight))
 }
 
-/// Whether a client takes records of this format. One that names no format takes any.
+/// Returns whether the `Accept` header allows records of this format. A missing header or a generic type allows
+/// every format.
 pub fn accepts_records(accept: Option<&str>, format: Format) -> bool {
     let accept = accept.unwrap_or_default();
     let fitting = [format.media_type(), V2, JSON, "application/*", "*/*"];
     accept.trim().is_empty() || fitting.iter().any(|media| lists(accept, media))
 }
 
-/// The type under which a JSON body of the type `own` is sent. Some libraries decode only the type that they asked for.
+/// Chooses the `Content-Type` of a JSON response: the first supported type that `accept` lists, starting with
+/// `preferred`, which is also the fallback. Some HTTP libraries decode only the type that they requested.
 pub fn negotiate(accept: Option<&str>, own: &'static str) -> &'static str {
     let Some(accept) = accept else { return own };
     let mut offered = [own, V2, JSON].into_iter().chain(Format::ALL.map(Format::media_type));

@@ -1,10 +1,12 @@
-//! Refusals, with the numbers by which clients of Confluent's REST Proxy tell them apart.
+//! Error responses of the REST API, with the error codes that clients of Confluent's REST Proxy use to
+//! distinguish them.
 
 use highwater_schema::json::write_string;
 use std::fmt;
 use std::time::Duration;
 
-/// The `error_code` of a refusal. Its first three digits are the HTTP status, except for [`Code::Unavailable`].
+/// The `error_code` of an error response. Its first three digits are the HTTP status, except for
+/// [`RestErrorCode::Unavailable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     BadRequest = 400,
@@ -30,58 +32,60 @@ pub enum Code {
     TooMany = 429,
     Internal = 500,
     Kafka = 50002,
-    /// Confluent's retriable error. It has the status 503, because most clients and load balancers read nothing else.
+    /// Confluent's code for a retriable error. It is sent with the HTTP status 503, because most clients and
+    /// load balancers check only the status.
     Unavailable = 50003,
 }
 
-/// The first three digits of an error code.
+/// Returns the HTTP status that forms the first three digits of an error code.
 const fn status_of(error_code: u16) -> u16 {
     if error_code < 1000 { error_code } else { error_code / 100 }
 }
 
-/// Why a request is refused.
+/// An error response of the REST API, which tells the client why its request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The HTTP status.
     pub status: u16,
-    /// For programs.
+    /// The machine-readable error code, usually a [`RestErrorCode`].
     pub error_code: i32,
-    /// For people.
+    /// The human-readable description of the error.
     pub message: String,
-    /// When another attempt can succeed, if that is known.
+    /// How long the client should wait before it retries, if known.
     pub retry_after: Option<Duration>,
 }
 
 impl Problem {
-    /// A refusal with this code and message.
+    /// Creates an error whose HTTP status is derived from `code`.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         let status = if code == Code::Unavailable { 503 } else { status_of(code as u16) };
         Self::with_code(status, code as i32, message)
     }
 
-    /// A refusal whose numbers are no [`Code`], such as one that another node has made.
+    /// Creates an error from a raw status and error code that need not match a [`RestErrorCode`], such as an
+    /// error that another node returned.
     pub fn with_code(status: u16, error_code: i32, message: impl Into<String>) -> Self {
         Self { status, error_code, message: message.into(), retry_after: None }
     }
 
-    /// Tells the client how long to wait.
+    /// Sets how long the client should wait before it retries.
     #[must_use]
     pub const fn retry_after(mut self, pause: Duration) -> Self {
         self.retry_after = Some(pause);
         self
     }
 
-    /// Whether it has this code.
+    /// Returns whether this error has the given code.
     pub const fn is(&self, code: Code) -> bool {
         self.error_code == code as i32
     }
 
-    /// Whether the same request can succeed later.
+    /// Returns whether a retry of the same request can succeed.
     pub const fn is_retriable(&self) -> bool {
         matches!(self.status, 429 | 503)
     }
 
-    /// The body of the response.
+    /// Returns the JSON body of the error response.
     pub fn json(&self) -> String {
         let mut json = format!("{{\"error_code\":{},\"message\":", self.error_code);
         write_string(&mut json, &self.message);
@@ -98,7 +102,8 @@ impl fmt::Display for Problem {
 
 impl std::error::Error for Problem {}
 
-/// The registry's longer codes mean other things here: its 40401 is a subject, and ours a topic.
+/// Converts a schema registry error. Five-digit codes are not copied, because they mean different things in the
+/// two APIs: 40401 is an unknown subject in the registry, but an unknown topic in this API.
 impl From<highwater_registry::Problem> for Problem {
     fn from(problem: highwater_registry::Problem) -> Self {
         match status_of(problem.code as u16) {

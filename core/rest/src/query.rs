@@ -1,14 +1,15 @@
-//! The parameters behind the `?` of a URL.
+//! Parses the query string of a URL.
 
 use crate::{Code, Problem};
 use percent_encoding::percent_decode_str;
 use std::fmt;
 
-/// Decoded names and values, in the order given. Values are bytes, because a record's key can be one of them.
+/// The decoded names and values of a URL's query string, in their original order. Values are bytes, because a
+/// value can be a record key.
 #[derive(Clone, Default)]
 pub struct Query(Vec<(String, Vec<u8>)>);
 
-/// It shows nothing, because a parameter can be a token.
+/// Omits all parameters, because a parameter can contain an access token.
 impl fmt::Debug for Query {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Query")
@@ -20,7 +21,7 @@ fn decode(text: &str) -> Vec<u8> {
 }
 
 impl Query {
-    /// Reads a query as browsers' `URLSearchParams` does.
+    /// Parses a query string in the same way as `URLSearchParams` in browsers.
     pub fn parse(query: &str) -> Self {
         let mut parameters = Vec::new();
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
@@ -30,28 +31,28 @@ impl Query {
         Self(parameters)
     }
 
-    /// The name of each parameter, with repetitions.
+    /// Returns the name of each parameter, including repeated names.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Each value of a parameter.
+    /// Returns all values of the parameter `name`.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &[u8]> {
         self.0.iter().filter(move |(given, _)| given == name).map(|(_, value)| value.as_slice())
     }
 
-    /// The first value of a parameter.
+    /// Returns the first value of the parameter `name`.
     pub fn bytes(&self, name: &str) -> Option<&[u8]> {
         self.all(name).next()
     }
 
-    /// The first value of a parameter, which must be UTF-8.
+    /// Returns the first value of the parameter `name` as text. Fails if the value is not UTF-8.
     pub fn text(&self, name: &str) -> Result<Option<&str>, Problem> {
         let text = self.bytes(name).map(str::from_utf8).transpose();
         text.map_err(|_| Problem::new(Code::BadRequest, format!("The parameter {name} must be UTF-8.")))
     }
 
-    /// The first value of a parameter, which must be a whole number.
+    /// Returns the first value of the parameter `name` as an integer. Fails if the value is not an integer.
     pub fn number(&self, name: &str) -> Result<Option<i64>, Problem> {
         let number = self.text(name)?.map(|text| text.trim().parse()).transpose();
         number.map_err(|_| {

@@ -1,13 +1,14 @@
-//! What a method and a path ask for.
+//! Maps the method and path of an HTTP request to a [`Route`].
 
 use crate::{Code, Problem};
 use highwater_schema::json::shortened;
 use percent_encoding::percent_decode_str;
 
-/// See the [module](self). Names are percent-decoded, and not checked further.
+/// The REST API endpoint that a request addresses. Names from the path are percent-decoded, but not validated
+/// further.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// `GET /`, with which tools test their connection.
+    /// `GET /`, which tools use to test their connection.
     Root,
     Metadata(MetadataRoute),
     Produce {
@@ -27,7 +28,7 @@ pub enum Route {
     },
 }
 
-/// A question about the cluster.
+/// A read-only request for metadata about the cluster, its brokers, topics or partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataRoute {
     Topics,
@@ -40,14 +41,14 @@ pub enum MetadataRoute {
     Cluster { cluster: String },
 }
 
-/// A request below `/consumers/GROUP`.
+/// A route under `/consumers/GROUP`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsumerRoute {
     Create,
     Instance { name: String, action: InstanceAction },
 }
 
-/// A request to one consumer instance.
+/// The operation that a request performs on a consumer instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstanceAction {
     Delete,
@@ -65,7 +66,8 @@ pub enum InstanceAction {
 }
 
 impl Route {
-    /// `path` has no query.
+    /// Finds the route for a method and a path without its query string. Fails with 404 for an unknown path,
+    /// and with 405 if the path does not support the method.
     pub fn parse(method: &str, path: &str) -> Result<Self, Problem> {
         if let Some(route) = Self::find(method, path)? {
             return Ok(route);
@@ -84,14 +86,14 @@ impl Route {
         ))
     }
 
-    /// The methods that a path takes, as in the header `Allow`.
+    /// Returns the methods that `path` supports, formatted for the `Allow` header.
     pub fn methods(path: &str) -> String {
         let mut methods = vec!["GET", "HEAD", "POST", "DELETE"];
         methods.retain(|method| matches!(Self::find(method, path), Ok(Some(_))));
         methods.join(", ")
     }
 
-    /// The label in metrics.
+    /// Returns the label that identifies this route in metrics.
     pub const fn label(&self) -> &'static str {
         match self {
             Self::Root | Self::Metadata(_) => "metadata",
@@ -102,13 +104,14 @@ impl Route {
     }
 
     fn find(method: &str, path: &str) -> Result<Option<Self>, Problem> {
-        // Tools join a base URL and a path with one slash too many. An empty segment inside is a missing name.
+        // Tolerate extra slashes at either end, which tools produce when they join a base URL and a path. An
+        // empty segment in the middle is a missing name.
         let segments = Vec::from_iter(path.trim_matches('/').split_terminator('/'));
         if segments.contains(&"") {
             return Ok(None);
         }
         let segments = match segments.as_slice() {
-            // Confluent Cloud and Confluent Server have version 3 below /kafka.
+            // Confluent Cloud and Confluent Server serve version 3 under /kafka.
             ["kafka", "v3", ..] => &segments[1..],
             all => all,
         };
@@ -159,7 +162,8 @@ impl MetadataRoute {
 }
 
 impl InstanceAction {
-    /// HEAD is not among the methods: a poll would move past records that nobody has seen.
+    /// Finds the action for a method and the path segments after the instance name. HEAD is not supported,
+    /// because a poll without a response body would skip records.
     fn find(method: &str, segments: &[&str]) -> Option<Self> {
         Some(match (method, segments) {
             ("DELETE", []) => Self::Delete,

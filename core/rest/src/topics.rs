@@ -1,4 +1,4 @@
-//! The answers about topics, partitions, brokers and the cluster.
+//! Builds the JSON responses that describe topics, partitions, brokers and the cluster.
 
 use crate::{Code, Problem};
 use highwater_core::config::ConfigMap;
@@ -10,7 +10,7 @@ use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResour
 use highwater_schema::json::{Json, shortened};
 use std::sync::Arc;
 
-/// The topic of this name, or 404.
+/// Returns the topic with the given name, or a 404 error.
 pub fn find_topic<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Arc<Topic>, Problem> {
     image.topic(name).ok_or_else(|| {
         let message = format!("Topic {} does not exist. GET /topics lists the topics.", shortened(name));
@@ -18,7 +18,7 @@ pub fn find_topic<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Arc<To
     })
 }
 
-/// A topic's partition, or 404.
+/// Returns the state of a topic's partition, or a 404 error.
 pub fn find_partition(topic: &Topic, index: PartitionIndex) -> Result<&PartitionState, Problem> {
     topic.partitions.get(&index).ok_or_else(|| {
         let last = topic.partition_count() - 1;
@@ -27,7 +27,7 @@ pub fn find_partition(topic: &Topic, index: PartitionIndex) -> Result<&Partition
     })
 }
 
-/// Refuses a path of version 3 that was meant for another cluster.
+/// Returns a 404 error unless the cluster id in a version 3 path is the id of this cluster.
 pub fn check_cluster(image: &MetadataImage, named: &str) -> Result<(), Problem> {
     let id = image.cluster_id().unwrap_or_default();
     if named == id {
@@ -40,13 +40,14 @@ pub fn check_cluster(image: &MetadataImage, named: &str) -> Result<(), Problem> 
     Err(Problem::new(Code::NotFound, message))
 }
 
-/// `GET /topics`: the names of those that the caller may describe. As at Confluent, internal topics are left out.
+/// Builds the response to `GET /topics`: the names of the topics that the caller may describe. Internal topics
+/// are omitted, as in Confluent's REST Proxy.
 pub fn names(image: &MetadataImage, may_describe: &dyn Fn(&str) -> bool) -> String {
     let listed = image.topics().filter(|topic| !topic.is_internal() && may_describe(&topic.name));
     format!("[{}]", joined(&mut listed.map(|topic| Json::from(&*topic.name).to_string())))
 }
 
-/// The effective settings of a topic, as the members of a JSON object.
+/// Returns the effective configuration of a topic as the members of a JSON object, without the braces.
 pub fn configs(image: &MetadataImage, PlanContext { node, fixed }: PlanContext<'_>, topic: &Topic) -> String {
     let asker = Asker { listener: "", node, fixed, controller: None };
     let resource = DescribeConfigsResource {
@@ -62,18 +63,18 @@ pub fn configs(image: &MetadataImage, PlanContext { node, fixed }: PlanContext<'
     }))
 }
 
-/// `GET /topics/T`, with these [`configs`].
+/// Builds the response to `GET /topics/T`. `configs` is the result of [`configs`].
 pub fn topic(topic: &Topic, configs: &str) -> String {
     let name = Json::from(&*topic.name);
     format!(r#"{{"name":{name},"configs":{{{configs}}},"partitions":{}}}"#, partitions(topic))
 }
 
-/// `GET /topics/T/partitions`.
+/// Builds the response to `GET /topics/T/partitions`.
 pub fn partitions(topic: &Topic) -> String {
     format!("[{}]", joined(&mut topic.partitions.iter().map(|(index, state)| partition(*index, state))))
 }
 
-/// `GET /topics/T/partitions/P`. The leader is −1 while there is none.
+/// Builds the response to `GET /topics/T/partitions/P`. The leader is −1 if the partition has no leader.
 pub fn partition(index: PartitionIndex, state: &PartitionState) -> String {
     let replicas = joined(&mut state.replicas.iter().map(|broker| {
         let leads = state.leader == Some(*broker);
@@ -83,26 +84,27 @@ pub fn partition(index: PartitionIndex, state: &PartitionState) -> String {
     format!(r#"{{"partition":{index},"leader":{leader},"replicas":[{replicas}]}}"#)
 }
 
-/// `GET /topics/T/partitions/P/offsets`.
+/// Builds the response to `GET /topics/T/partitions/P/offsets`.
 pub fn offsets(beginning: Offset, end: Offset) -> String {
     format!(r#"{{"beginning_offset":{beginning},"end_offset":{end}}}"#)
 }
 
-/// `GET /brokers`: those that are up.
+/// Builds the response to `GET /brokers`: the ids of the brokers that are not fenced.
 pub fn brokers(image: &MetadataImage) -> String {
     let up = image.brokers().filter(|(_, broker)| broker.state != BrokerState::Fenced);
     format!(r#"{{"brokers":[{}]}}"#, joined(&mut up.map(|(id, _)| id.to_string())))
 }
 
-/// `GET /v3/clusters`, whose address is `url`.
+/// Builds the response to `GET /v3/clusters`. `url` is the URL of that route.
 pub fn clusters(image: &MetadataImage, url: &str) -> String {
     let metadata = format!(r#"{{"self":{},"next":null}}"#, Json::from(url));
     format!(r#"{{"kind":"KafkaClusterList","metadata":{metadata},"data":[{}]}}"#, cluster(image, url))
 }
 
-/// `GET /v3/clusters/ID`. `url` is the address of the list.
+/// Builds the response to `GET /v3/clusters/ID`. `url` is the URL of the cluster list, `/v3/clusters`.
 pub fn cluster(image: &MetadataImage, url: &str) -> String {
-    /// Clients that are generated from Confluent's OpenAPI file demand these links, although administration is not served.
+    /// The field names and paths of the links in a cluster description. Clients generated from Confluent's
+    /// OpenAPI file require these links, although the administration routes are not implemented.
     const RELATED: [(&str, &str); 6] = [
         ("acls", "acls"),
         ("brokers", "brokers"),

@@ -1,4 +1,4 @@
-//! Metadata and rule sets.
+//! Tests of data contracts: the metadata and rule sets of schemas.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A schema is found in other words, too.
+//! Tests that a lookup finds a registered schema from an equivalent text that is written differently.
 
 use super::*;
 use highwater_core::coordinator::schemas::{StoredSchema, Subject};
@@ -6,7 +6,8 @@ use highwater_core::coordinator::schemas::{StoredSchema, Subject};
 const NUMBER: &str = "confluent:version";
 
 impl Registry {
-    /// The version of the subject `s` that a look-up finds.
+    /// Looks up the schema in `body` under the subject `s`, and returns the matching version number, or `None`
+    /// if no version matches.
     fn found(&mut self, body: &Value) -> Option<i64> {
         let response = self.exchange("POST /subjects/s", body.to_string().as_bytes());
         assert!(matches!(response.status, 200 | 404), "{:?}", response.body);
@@ -68,7 +69,7 @@ fn a_serializer_need_not_know_the_metadata_or_the_number() {
         let next = with(bare.clone(), &json!({ "version": -1 }));
         assert_eq!([(); 2].map(|()| registry.register("s", &next)), [(2, 2); 2]);
         assert_eq!((registry.found(&bare), registry.register("s", &bare)), (Some(2), (2, 2)));
-        assert_eq!(registry.found(&owned), Some(1), "the equal one comes first");
+        assert_eq!(registry.found(&owned), Some(1), "an exact match takes precedence");
         registry.send("DELETE /subjects/s/versions/1", &Value::Null);
         assert_eq!([&bare, &owned].map(|body| registry.found(body)), [Some(2); 2]);
         assert_eq!(registry.register("s", &bare), (2, 2));

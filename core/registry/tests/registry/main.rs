@@ -1,4 +1,5 @@
-//! The REST API on a coordinator whose appends are committed at once.
+//! Tests of the schema registry's REST API, run against a single coordinator shard whose appends commit
+//! immediately.
 
 mod contracts;
 mod look_up;
@@ -18,7 +19,7 @@ use highwater_registry::{Outcome, Proposal, Request, Response, Rights, Task};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The rights of a user, as `OPERATION NAME`; `None` if it has all.
+/// A test user's permissions, each written as `OPERATION NAME`. `None` allows every operation.
 struct User(Option<Vec<String>>);
 
 impl Rights for User {
@@ -30,6 +31,7 @@ impl Rights for User {
     fn denied(&self, _: Operation, _: Resource<'_>) {}
 }
 
+/// An in-memory schema registry that handles REST requests as `user`.
 struct Registry {
     shard: CoordinatorShard<SchemaCoordinator>,
     user: Arc<User>,
@@ -44,7 +46,9 @@ impl Registry {
         registry
     }
 
-    /// Every append ends at offset 0, which the high watermark has reached.
+    /// Feeds `input` to the shard, completes the resulting loads and appends, and returns the shard's reply, if
+    /// any. Every append ends at offset 0, which the high watermark has already reached, so it commits
+    /// immediately.
     fn input(&mut self, input: Input<SchemaCoordinator>) -> Option<<Write as Question>::Answer> {
         let mut out = Outbox::new();
         self.shard.handle(Now::default(), input, &mut out);
@@ -65,30 +69,31 @@ impl Registry {
         self.user = Arc::new(User(Some(rights.iter().map(|right| (*right).to_owned()).collect())));
     }
 
-    /// `line` is a method and a target.
+    /// Creates the registry task for a request. `line` holds the HTTP method and target, separated by a space.
     fn task(&self, line: &str, body: &[u8]) -> Result<Task, Response> {
         let (method, target) = line.split_once(' ').unwrap_or((line, ""));
         let request = Request::parse(method, target, body.to_vec().into())?;
-        let catalog: &Catalog = self.shard.durable().expect("it leads");
+        let catalog: &Catalog = self.shard.durable().expect("the shard is the leader");
         Ok(Task::new(Arc::new(request), catalog.clone(), self.user.clone()))
     }
 
     fn commit(&mut self, proposal: &Proposal) -> Result<Response, SchemaRefusal> {
         let request = Write(proposal.change().clone()).into_request();
-        match self.input(Input::Request { token: Token(1), request }).expect("an answer") {
+        match self.input(Input::Request { token: Token(1), request }).expect("the shard replies to a write") {
             Err(SchemaRefusal::Stale) => Err(SchemaRefusal::Stale),
             answer => Ok(proposal.respond(answer)),
         }
     }
 
+    /// Handles a request to completion, commits the change that it proposes, if any, and returns the response.
     fn exchange(&mut self, line: &str, body: &[u8]) -> Response {
         match self.task(line, body).map(Task::run) {
             Ok(Outcome::Response(response)) | Err(response) => response,
-            Ok(Outcome::Proposal(proposal)) => self.commit(&proposal).expect("nothing has changed meanwhile"),
+            Ok(Outcome::Proposal(proposal)) => self.commit(&proposal).expect("the catalog has not changed since the proposal"),
         }
     }
 
-    /// The JSON of a success.
+    /// Sends a request, asserts that the status is 200, and returns the JSON body of the response.
     #[track_caller]
     fn send(&mut self, line: &str, body: &Value) -> Value {
         let response = self.exchange(line, body.to_string().as_bytes());
@@ -101,12 +106,12 @@ impl Registry {
         self.send(&format!("GET {target}"), &Value::Null)
     }
 
-    /// The code and the message of a refusal.
+    /// Sends a request that must fail, and returns the `error_code` and `message` of the response.
     #[track_caller]
     fn refusal(&mut self, line: &str, body: &Value) -> (i64, String) {
         let response = self.exchange(line, body.to_string().as_bytes());
         let json: Value = serde_json::from_slice(&response.body).expect("JSON");
-        let code = json["error_code"].as_i64().unwrap_or_else(|| panic!("{line} is taken: {json}"));
+        let code = json["error_code"].as_i64().unwrap_or_else(|| panic!("{line} was accepted: {json}"));
         assert!(code.to_string().starts_with(&response.status.to_string()), "{line}: {json}");
         (code, json["message"].as_str().expect("a message").to_owned())
     }
@@ -116,7 +121,7 @@ impl Registry {
         self.refusal(line, &json!({})).0
     }
 
-    /// Returns the id and the version.
+    /// Registers a schema under `subject`, and returns the schema id and the version number.
     #[track_caller]
     fn register(&mut self, subject: &str, body: &Value) -> (i64, i64) {
         let answer = self.send(&format!("POST /subjects/{subject}/versions"), body);
@@ -124,7 +129,7 @@ impl Registry {
     }
 }
 
-/// A request with an Avro record of these fields.
+/// Builds a request body whose schema is an Avro record with the given name and fields.
 fn record(name: &str, fields: &Value) -> Value {
     json!({ "schema": json!({ "type": "record", "name": name, "fields": fields }).to_string() })
 }
@@ -137,12 +142,13 @@ fn json_schema(schema: &Value) -> Value {
     json!({ "schemaType": "JSON", "schema": schema.to_string() })
 }
 
-/// The same request with one property as its metadata.
+/// Returns the request `body` with metadata that contain only the given property.
 fn with_property(body: Value, name: &str, value: &str) -> Value {
     with(body, &json!({ "metadata": { "properties": { name: value } } }))
 }
 
-/// A record of so many fields with defaults. Each may follow each other one.
+/// Builds a request body whose schema is an Avro record with `field_count` fields. All fields have defaults, so
+/// any two of these schemas are compatible.
 fn step(fields: usize) -> Value {
     record(
         "R",
@@ -150,13 +156,14 @@ fn step(fields: usize) -> Value {
     )
 }
 
-/// The same request with more fields.
+/// Returns the request `body` with the fields of the JSON object `extra` added or overwritten.
 fn with(mut body: Value, more: &Value) -> Value {
     body.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
     body
 }
 
-/// A record that uses `Place` of this subject.
+/// Builds a request body for the Avro record "Rider", which references the type "Place" in the given subject
+/// and version.
 fn rider(subject: &str, version: i32) -> Value {
     let references = json!({ "references": [{ "name": "Place", "subject": subject, "version": version }] });
     with(record("Rider", &json!([{ "name": "home", "type": "Place" }])), &references)

@@ -1,4 +1,5 @@
-//! Each route needs its right, and shows nothing of other subjects.
+//! Tests that each route requires its own permission, and reveals nothing about subjects that the user may not
+//! describe.
 
 use super::*;
 

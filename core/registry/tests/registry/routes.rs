@@ -1,4 +1,4 @@
-//! Routes, their parameters, and what bad requests get.
+//! Tests of the registry's routes, their parameters, and the errors for invalid requests.
 
 use super::*;
 use highwater_core::random::SplitMix64;
@@ -61,7 +61,7 @@ fn each_refusal_has_confluents_code() {
 #[test]
 fn listings_have_pages_prefixes_and_contexts() {
     let mut registry = Registry::new();
-    // More than one step looks at.
+    // Registers more subjects than a task examines in one step.
     let names = Vec::from_iter((0..600).map(|number| format!("s{number:03}")));
     for name in names.iter().map(String::as_str).chain([":.c:s001", ":.c:t", ":.d:u"]) {
         registry.register(name, &step(1));
@@ -122,7 +122,7 @@ fn a_level_names_the_versions_that_a_schema_must_fit() {
     let Outcome::Proposal(checked) =
         registry.task("POST /subjects/s/versions", tip.to_string().as_bytes()).unwrap().run()
     else {
-        panic!("it fits the latest version");
+        panic!("the schema should be compatible with the latest version");
     };
     registry.send("PUT /config/s", &json!({ "compatibility": "backward_transitive" }));
     assert_eq!(registry.commit(&checked), Err(SchemaRefusal::Stale));
@@ -199,7 +199,7 @@ fn mangled_requests_get_answers_in_json() {
         assert!(serde_json::from_slice::<Value>(&response.body).is_ok(), "{line}: {:?}", response.body);
         taken += usize::from(response.status == 200);
     }
-    assert!(taken > 1000, "only {taken} requests got far");
+    assert!(taken > 1000, "only {taken} requests succeeded");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Settings and modes, and how they are cleared.
+//! Tests of setting and clearing the registry's configuration and modes.
 
 use super::*;
 
@@ -72,6 +72,6 @@ fn the_lenient_policy_lets_optional_properties_come_and_go() {
         assert_eq!(bodies.each_ref().map(fits), verdicts, "{policy}");
     }
     let verdict = registry.send("POST /compatibility/subjects/s/versions?verbose=true", &bodies[2]);
-    assert_eq!(verdict["messages"][2], "{oldSchemaVersion: 1}", "behind one finding for each direction");
+    assert_eq!(verdict["messages"][2], "{oldSchemaVersion: 1}", "after one finding for each direction");
     assert_eq!(registry.refusal("PUT /config", &json!({ "compatibilityPolicy": "LAX" })).0, 400);
 }

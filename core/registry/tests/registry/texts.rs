@@ -1,4 +1,4 @@
-//! Formats and tags.
+//! Tests of the `format` parameter, which changes the returned schema text, and of schema tags.
 
 use super::*;
 

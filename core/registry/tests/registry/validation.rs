@@ -1,4 +1,4 @@
-//! What new versions have to pass, and imports do not.
+//! Tests of the validation that new versions must pass and that imported versions skip.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn a_bad_default_or_name_is_refused_unless_the_subject_has_it() {
         registry.send("PUT /config/s", &json!({ "validateNewSchemas": false }));
         registry.register("s", &bad);
         registry.send("DELETE /config/s", &Value::Null);
-        assert_eq!(registry.register("s", &bad), (1, 1), "its producers go on");
+        assert_eq!(registry.register("s", &bad), (1, 1), "existing producers can still register the schema");
         assert_eq!(registry.register("s", &step(0)), (2, 2));
     }
 }

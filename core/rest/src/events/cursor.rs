@@ -1,7 +1,9 @@
-//! Where a stream stands in each partition, and that as an event's id. The id is all the state that a stream has.
+//! A stream's position in each partition, and the encoding of these positions as an event id. The id holds all
+//! the state needed to resume a stream.
 //!
-//! An id is URL-safe Base64 of: a version, a checksum of the topic's id, two varints for each partition, and a checksum of all
-//! that and of the [`IdScope`]. It grants nothing, so it needs no signature. Clients keep ids, so later releases must read them.
+//! An id is the URL-safe Base64 encoding of a version, a checksum of the topic id, two varints for each
+//! partition, and a checksum over all of these and the [`IdScope`]. An id grants no access, so it needs no
+//! signature. Clients store ids, so later releases must be able to decode them.
 
 use super::Selection;
 use crate::{Code, Problem};
@@ -13,41 +15,47 @@ use highwater_core::time::Timestamp;
 
 const VERSION: u8 = 1;
 
-/// Asks ListOffsets for the oldest offset.
+/// The special ListOffsets timestamp that requests the earliest offset.
 const LOG_START: Timestamp = Timestamp(-2);
 
-/// Stands in place of the epoch if the number is a timestamp. Each step below it is one offset further back.
+/// The value of an event id's epoch field that marks the partition's number as a timestamp instead of an
+/// offset. `LOOKUP - n` means `n` offsets before the offset of that timestamp.
 const LOOKUP: i32 = -2;
 
-/// The version, the topic's checksum, and for each partition the difference from the previous number, with an epoch.
+/// The contents of an event id: the format version, the checksum of the topic id, and a pair for each
+/// partition. A pair holds the offset or timestamp, as a delta from the previous partition's, and the leader
+/// epoch.
 type Encoded = (u8, [u8; 4], Vec<(i64, i32)>);
 
-/// Where a stream stands in one partition.
+/// An event stream's read position in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The next offset to read, and the epoch of the leader who served what precedes it, if any. A later leader can tell by
-    /// that epoch whether its log has those records (KIP-320).
+    /// The next offset to read, and the epoch of the leader that served the preceding records, if any. A later
+    /// leader uses the epoch to check whether its log contains those records (KIP-320).
     At(Offset, LeaderEpoch),
-    /// At the offset that ListOffsets will give for this timestamp.
+    /// The offset that ListOffsets will return for this timestamp.
     Lookup(Timestamp),
-    /// This many offsets before that one, but not before the start of the log.
+    /// The given number of offsets before the offset that ListOffsets will return for the timestamp, but not
+    /// before the log start offset.
     Before(Timestamp, i32),
 }
 
 impl Place {
-    /// At the oldest record that is left.
+    /// The position of the oldest retained record.
     pub const EARLIEST: Self = Self::Lookup(LOG_START);
 
-    /// At the beginning of a new partition. Unlike with [`Self::EARLIEST`], deleted records are a gap.
+    /// Offset 0, where a stream starts in a new partition. Unlike with [`Self::EARLIEST`], deleted records are
+    /// reported as a gap.
     pub const ZERO: Self = Self::At(Offset::ZERO, LeaderEpoch::NONE);
 }
 
-/// Where a stream stands in its partitions, in their order.
+/// An event stream's positions in all its partitions, ordered by partition index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cursor(pub Vec<(PartitionIndex, Place)>);
 
 impl Cursor {
-    /// Moves a partition that is being read to `offset`, and returns its new place.
+    /// Moves the position in `partition` to `offset` and returns the resulting position. A position that still
+    /// needs an offset lookup is left unchanged. Returns `None` if the cursor does not contain the partition.
     pub fn advance(&mut self, partition: PartitionIndex, offset: Offset) -> Option<Place> {
         let (_, place) = self.0.iter_mut().find(|(index, _)| *index == partition)?;
         if let Place::At(next, _) = place {
@@ -57,7 +65,7 @@ impl Cursor {
     }
 }
 
-/// What an id is valid for: a cluster, a topic and a selection of partitions.
+/// The scope in which an event id is valid: one cluster, one topic and one selection of partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct IdScope {
     checksum: u32,
@@ -71,7 +79,7 @@ impl IdScope {
         Self { checksum: crc32c(&scope), incarnation: crc32c(&topic_id.0).to_be_bytes() }
     }
 
-    /// The id from which a stream resumes at `cursor`.
+    /// Encodes `cursor` as an event id from which a client can resume the stream.
     pub fn id(self, cursor: &Cursor) -> String {
         let mut previous = 0_i64;
         let places = cursor.0.iter().map(|(_, place)| {
@@ -83,13 +91,13 @@ impl IdScope {
             (number.wrapping_sub(std::mem::replace(&mut previous, number)), epoch)
         });
         let encoded: Encoded = (VERSION, self.incarnation, places.collect());
-        let mut bytes = postcard::to_allocvec(&encoded).expect("numbers can be written to memory");
+        let mut bytes = postcard::to_allocvec(&encoded).expect("serializing numbers to memory cannot fail");
         bytes.extend(self.seal(&bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Reads an id. `None` means that it belongs to an earlier topic of the same name. Partitions that were added since are
-    /// not in the cursor.
+    /// Decodes an event id. Returns `None` if the id belongs to an earlier topic with the same name. The cursor
+    /// omits partitions that were added after the id was issued.
     pub fn cursor(self, id: &str, partitions: &[PartitionIndex]) -> Result<Option<Cursor>, Problem> {
         let Some((VERSION, incarnation, numbers)) = self.unseal(id) else { return Err(foreign()) };
         if incarnation != self.incarnation {

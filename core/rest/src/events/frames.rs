@@ -1,48 +1,49 @@
-//! The text of `text/event-stream`. Records are unnamed events, so `onmessage` sees nothing else.
+//! Formats events as `text/event-stream`. Only records are sent as unnamed events, so a browser's `onmessage`
+//! handler receives nothing else.
 
 use crate::{Code, Problem};
 use highwater_core::ids::{Offset, PartitionIndex};
 use std::time::Duration;
 
-/// An event that is no record.
+/// A named server-sent event that reports the state of the stream instead of carrying a record.
 #[derive(Debug)]
 pub enum Notice<'a> {
-    /// Only carries an id. It keeps the connection open, and the id of an idle stream recent.
+    /// Carries only an event id. This event keeps the connection open and the id of an idle stream up to date.
     Position,
     Gap(Gap),
-    /// The topic was deleted and created again since the client's last event.
+    /// The topic was deleted and recreated since the client's last event.
     Reset,
     Waiting(&'a str),
-    /// The wait is over.
+    /// The stream has resumed after a `Waiting` event.
     Resumed,
-    /// Why the stream ends.
+    /// The stream ends because of this error.
     Refused(&'a Problem),
 }
 
-/// A jump in a partition.
+/// A discontinuity in the offsets that a stream reads from a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     pub partition: PartitionIndex,
     /// The offset that the stream would have read next.
     pub from: Offset,
-    /// Where it goes on instead.
+    /// The offset at which the stream continues instead.
     pub to: Offset,
     pub cause: GapCause,
 }
 
-/// Why a stream jumps.
+/// The reason why a stream skips offsets or moves back in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GapCause {
     /// Retention or DeleteRecords has removed the records.
     Deleted,
-    /// No replica can read them.
+    /// The records are corrupt, and no replica can read them.
     Damaged,
-    /// A new leader lacks records that the stream has passed, so it jumps back.
+    /// A new leader lacks records that the stream has already read, so the stream moves back.
     Truncated,
 }
 
 impl Notice<'_> {
-    /// The whole event.
+    /// Encodes the complete event, with the given event id, if any.
     pub fn event(&self, id: Option<&str>) -> Vec<u8> {
         let message = |text: &str| format!(r#"{{"message":{}}}"#, serde_json::Value::from(text));
         let (name, data) = match self {
@@ -71,12 +72,14 @@ impl Gap {
     }
 }
 
-/// One line of JSON follows, and then [`end_event`].
+/// Starts a record event. The caller then appends one line of JSON and calls [`end_event`].
 pub fn begin_record(out: &mut Vec<u8>) {
     out.extend_from_slice(b"data: ");
 }
 
-/// The id comes last. Some clients note it as soon as they read it, and would skip a record that was cut off behind it.
+/// Appends the event id, if any, and the blank line that ends an event. The id comes last because some clients
+/// store it as soon as they read it; if the connection broke between the id and the data, they would skip the
+/// record.
 pub fn end_event(id: Option<&str>, out: &mut Vec<u8>) {
     if let Some(id) = id {
         out.extend_from_slice(b"\nid: ");
@@ -85,14 +88,16 @@ pub fn end_event(id: Option<&str>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\n\n");
 }
 
-/// The line that tells a browser how long to wait before it reconnects.
+/// Returns the `retry:` line, which tells a browser how long to wait before it reconnects.
 pub fn retry_after(pause: Duration) -> String {
     format!("retry: {}\n", pause.as_millis())
 }
 
-/// A whole stream that only makes a browser try again. `EventSource` gives up for good at any status but 200.
+/// Returns a complete stream body that only makes a browser reconnect later, with `error` as a comment. It
+/// replaces an error response, because `EventSource` never reconnects after a status other than 200.
 ///
-/// It has no empty line, since an event without an id makes some clients forget the one that they have.
+/// The body contains no blank line, because an event without an id makes some clients discard their last event
+/// id.
 pub fn retry_later(problem: &Problem) -> String {
     let usual = Duration::from_secs(if problem.is(Code::TooMany) { 5 } else { 1 });
     format!("{}: {}\n", retry_after(problem.retry_after.unwrap_or(usual)), problem.json())

@@ -1,6 +1,7 @@
-//! Streams of server-sent events: what a request asks for, event ids, and which stream gets which record.
+//! Streams records as server-sent events. This module parses stream requests, encodes event ids, and decides
+//! which stream receives which record.
 //!
-//! The node does the fetching and the waiting, in `node/http/src/records/events/`.
+//! The fetching and waiting happen in `node/http/src/records/events/`.
 
 mod cursor;
 mod frames;

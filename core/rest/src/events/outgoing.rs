@@ -1,5 +1,5 @@
-//! Large events on their way out. They wait here and leave in pieces, so that the node can take the memory back from a client
-//! that does not read.
+//! Buffers large events while they are being sent. Connections receive such an event in fragments, so the node
+//! can reclaim the memory if a client stops reading.
 
 use super::StreamId;
 use bytes::Bytes;
@@ -7,18 +7,20 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// The most that a connection is given at once.
+/// The maximum number of bytes of an event that are passed to a connection at once.
 pub const PIECE_BYTES: usize = 32 << 10;
 
-/// An event may have to give way to another if its client has taken nothing for this time, or has not taken all in the next.
+/// A buffered event may be evicted to free memory once its client has read nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(1);
+/// A buffered event may be evicted to free memory once it is this old, even if its client is still reading.
 const AGE_MAX: Duration = Duration::from_secs(10);
 
-/// At most one large event for each stream, within one limit.
+/// The buffer of large events that are being sent. It holds at most one event per stream, and all streams share
+/// one memory limit.
 #[derive(Debug)]
 pub struct Outgoing {
     events: SortedMap<StreamId, Event>,
-    /// Room for the events that are being made.
+    /// The bytes reserved for each stream whose event is still being encoded.
     reserved: SortedMap<StreamId, usize>,
     bytes: usize,
     bytes_max: usize,
@@ -37,7 +39,8 @@ impl Outgoing {
         Self { events: SortedMap::new(), reserved: SortedMap::new(), bytes: 0, bytes_max }
     }
 
-    /// Whether `bytes` more fit. If not, it first drops the events whose clients have taken nothing for the longest time.
+    /// Evicts stalled or old events, least recently read first, until `bytes` more fit. Returns whether they
+    /// fit.
     fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
         while self.bytes > 0 && self.bytes + bytes > self.bytes_max {
             let old = self.events.iter().filter(|(_, event)| {
@@ -49,7 +52,8 @@ impl Outgoing {
         true
     }
 
-    /// Holds room for a stream until it stores its event, or is removed. Returns whether there was any.
+    /// Reserves `bytes` for a stream until the stream stores its event or is removed. Returns `false` if there
+    /// is not enough capacity.
     pub fn reserve(&mut self, stream: StreamId, bytes: usize, now: Instant) -> bool {
         self.remove(stream);
         let fits = self.make_room(bytes, now);
@@ -60,7 +64,7 @@ impl Outgoing {
         fits
     }
 
-    /// Keeps `text` for a stream, unless there is no room.
+    /// Buffers the encoded event `text` for a stream. Returns `false` if there is not enough capacity.
     pub fn store(&mut self, stream: StreamId, text: Vec<u8>, now: Instant) -> bool {
         self.remove(stream);
         let fits = self.make_room(text.len(), now);
@@ -71,11 +75,12 @@ impl Outgoing {
         fits
     }
 
-    /// The next piece. `None` before the last one means that the event was dropped, and the stream must end.
+    /// Returns the next fragment of a stream's buffered event. `None` before the last fragment means that the
+    /// event was evicted, and the stream must end.
     pub fn next_piece(&mut self, stream: StreamId, now: Instant) -> Option<Bytes> {
         let event = self.events.get_mut(&stream)?;
         let end = event.text.len().min(event.sent + PIECE_BYTES);
-        // A slice would keep the whole event in memory.
+        // Copy the bytes, because a slice would keep the entire event in memory.
         let piece = Bytes::copy_from_slice(&event.text[event.sent..end]);
         event.sent = end;
         event.taken_at = now;

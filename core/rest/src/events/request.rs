@@ -1,11 +1,12 @@
-//! The query of `GET /topics/T/events`.
+//! Parses the query parameters of `GET /topics/T/events`.
 
 use crate::formats::Showing;
 use crate::{Code, Problem, Query};
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 
-/// An event's id holds an offset for each partition, and has to fit into a header.
+/// The maximum number of partitions per stream. An event id holds an offset for each partition, and must fit
+/// into an HTTP header.
 pub const PARTITIONS_MAX: usize = 1000;
 
 const KEYS_MAX: usize = 100;
@@ -13,32 +14,38 @@ const KEY_BYTES_MAX: usize = 8192;
 
 const PARAMETERS: [&str; 5] = ["key", "from", "partition", "format", "access_token"];
 
-/// Ours, and the names under which polyfills of `EventSource` send the id. Theirs is newer than one in the original URL.
+/// The query parameters that can carry the last event id, in order of precedence: the two names that
+/// `EventSource` polyfills use, then Highwater's own. An id from a polyfill is newer than an id in the original
+/// URL.
 const ID_PARAMETERS: [&str; 3] = ["lastEventId", "evs_last_event_id", "last_event_id"];
 
-/// What polyfills and libraries add to get past caches.
+/// The query parameters that polyfills and libraries add to bypass caches.
 const IGNORED_PARAMETERS: [&str; 5] = ["", "r", "t", "evs_preamble", "evs_buffer_size_limit"];
 
-/// From here on a number is JavaScript's `Date.now()`, and no offset.
+/// A number in the `from` parameter that is at least this large is a time in milliseconds, as from JavaScript's
+/// `Date.now()`, and not an offset.
 const MILLISECONDS_MIN: i64 = 1_000_000_000_000;
 
-/// A stream may begin this far back, in time or in offsets, without paying for the records of other keys.
+/// How far back in time a stream may start without being charged quota for the scanned records of other keys.
 const RECENT_MS: i64 = 15 * 60 * 1000;
+/// How many offsets before the end a stream may start without being charged quota for the scanned records of
+/// other keys.
 const RECENT_OFFSETS: i64 = 10_000;
 
-/// What a client asks to follow.
+/// A client's parsed request to open an event stream.
 #[derive(Debug)]
 pub struct StreamRequest {
-    /// Empty for all records.
+    /// The record keys to filter by. An empty list selects all records.
     pub keys: Vec<Vec<u8>>,
     pub start: Start,
     pub selection: Selection,
     pub showing: Showing,
-    /// It overrides `start`, since a browser reconnects with its original URL.
+    /// The event id from which to resume. It overrides `start`, because a browser reconnects with its original
+    /// URL.
     pub last_event_id: Option<String>,
 }
 
-/// Where a new stream begins in each partition.
+/// The position at which a new stream starts in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     Earliest,
@@ -48,15 +55,16 @@ pub enum Start {
     Time(Timestamp),
 }
 
-/// The partitions that a stream reads. By default these are all, including those that are added later.
+/// The partitions that a stream reads. The default is all partitions, including those that are added later.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// Sorted, and empty for all.
+    /// The explicitly requested partitions, sorted. An empty list selects all partitions.
     pub(super) named: Vec<PartitionIndex>,
 }
 
 impl StreamRequest {
-    /// `id_header` is `Last-Event-ID`. The host parses times, because "an hour ago" takes a clock.
+    /// Parses a stream request. `id_header` is the value of `Last-Event-ID`. The host supplies `parse_time`,
+    /// because a relative time such as "an hour ago" needs a clock.
     pub fn parse(
         query: &Query,
         id_header: Option<&str>,
@@ -88,8 +96,9 @@ impl StreamRequest {
         })
     }
 
-    /// Whether it asks for more than the recent past. A stream that resumes does not: if it paid for all keys of a busy topic,
-    /// its quota would keep it behind for ever.
+    /// Returns whether the stream starts further back than the recent past, so that scanned records of other
+    /// keys count against the quota. Always `false` for a resuming stream: if it were charged for all keys of a
+    /// busy topic, throttling would prevent it from ever catching up.
     pub const fn searches_history(&self, now: Timestamp) -> bool {
         let is_old = match self.start {
             Start::Latest => false,
@@ -101,7 +110,7 @@ impl StreamRequest {
     }
 }
 
-/// A misspelled `key` would stream everybody's records, so unknown names are refused.
+/// Rejects unknown parameter names, because a misspelled `key` parameter would stream the records of all keys.
 fn check_names(query: &Query) -> Result<(), Problem> {
     const SHOWN_CHARS_MAX: usize = 20;
     let is_known = |name: &&str| {
@@ -116,7 +125,8 @@ fn check_names(query: &Query) -> Result<(), Problem> {
     )))
 }
 
-/// A parameter that may be given once, in lower case. It is empty if absent.
+/// Returns the value of the parameter `name` in lower case, or an empty string if it is absent. Fails if the
+/// parameter is repeated.
 fn word(query: &Query, name: &str) -> Result<String, Problem> {
     if query.all(name).count() > 1 {
         return Err(bad(format!("The parameter {name} is given more than once.")));
@@ -140,7 +150,7 @@ impl Start {
             Ok(offset) if offset < MILLISECONDS_MIN => return Ok(Self::Offset(Offset(offset))),
             _ => {}
         }
-        // In a query, the plus sign of a time zone turns into a space.
+        // Query decoding turns the plus sign of a time zone offset into a space.
         let with_zone =
             || text.rsplit_once(' ').and_then(|(time, zone)| parse_time(&format!("{time}+{zone}")));
         match parse_time(text).or_else(with_zone) {
@@ -175,7 +185,8 @@ impl Selection {
         Ok(Self { named })
     }
 
-    /// Refuses what cannot be read of a topic with `count` partitions.
+    /// Fails if the selection names a partition that a topic with `count` partitions lacks, or selects more
+    /// than [`PARTITIONS_MAX`] partitions.
     pub fn check(&self, topic: &str, count: usize) -> Result<(), Problem> {
         match self.named.last() {
             Some(last) if last.0 as usize >= count => {
@@ -188,7 +199,7 @@ impl Selection {
         }
     }
 
-    /// The selected ones of a topic with `count` partitions, in order.
+    /// Returns the selected partitions of a topic with `count` partitions, in ascending order.
     pub fn partitions(&self, count: usize) -> impl Iterator<Item = PartitionIndex> {
         let unnamed = if self.named.is_empty() { count } else { 0 };
         self.named.iter().copied().chain((0..).take(unnamed).map(PartitionIndex))

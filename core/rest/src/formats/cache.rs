@@ -1,11 +1,12 @@
-//! A map of bounded size that forgets what was not used lately.
+//! A size-bounded cache that evicts entries that have not been used recently.
 
 use highwater_core::sorted::SortedMap;
 
-/// What an entry counts beside its key and its stated size.
+/// The overhead charged for each cache entry, in addition to its key and the stated size of its value.
 const ENTRY_BYTES: usize = 2048;
 
-/// Has two generations. When the young one is full, it replaces the old one; an entry that is used becomes young again.
+/// A cache that approximates LRU eviction with two generations. When the young generation is full, it replaces
+/// the old one. A lookup moves an entry back into the young generation.
 #[derive(Debug)]
 pub struct Cache<V> {
     young: SortedMap<String, (V, usize)>,
@@ -15,7 +16,8 @@ pub struct Cache<V> {
 }
 
 impl<V> Cache<V> {
-    /// Holds at most `bytes_max`, unless single entries have more than half of that.
+    /// Creates a cache that holds at most `bytes_max`. It can exceed the limit only if a single entry is larger
+    /// than half of it.
     pub fn new(bytes_max: usize) -> Self {
         Self {
             young: SortedMap::new(),
@@ -25,7 +27,7 @@ impl<V> Cache<V> {
         }
     }
 
-    /// The value of a key, which counts as a use.
+    /// Returns the value for `key`, and marks the entry as recently used.
     pub fn find(&mut self, key: &str) -> Option<&mut V> {
         if let Some((key, (value, bytes))) = self.old.remove_entry(key) {
             self.keep(key, value, bytes);
@@ -33,7 +35,7 @@ impl<V> Cache<V> {
         self.young.get_mut(key).map(|(value, _)| value)
     }
 
-    /// Adds or replaces a value of about this size.
+    /// Inserts or replaces a value whose approximate size is `bytes`.
     pub fn keep(&mut self, key: String, value: V, bytes: usize) {
         let overhead = ENTRY_BYTES + key.len();
         self.old.remove(&key);

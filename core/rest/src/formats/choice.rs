@@ -1,4 +1,4 @@
-//! The ways in which a request names a schema.
+//! Validates and resolves the fields with which a produce request selects a schema.
 
 use super::{Part, Version, schema_missing, unusable_schema};
 use crate::{Code, Problem};
@@ -8,21 +8,22 @@ use highwater_schema::limits::check_sizes;
 use highwater_schema::{Invalid, Kind, Schema};
 use std::sync::Arc;
 
-/// What a request says of the schema of its keys or values. Without id, version and text it means the subject's latest version.
+/// The fields with which a produce request selects the schema for its keys or values. If `id`, `version` and
+/// `text` are all absent, the subject's latest version is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SchemaChoice {
-    /// From the media type, or from `type`.
+    /// The schema type, from the request's media type or its `type` field.
     pub kind: Option<Kind>,
     pub subject: Option<String>,
-    /// `subject_name_strategy`, as it was sent.
+    /// The request's `subject_name_strategy` field, not yet validated.
     pub strategy: Option<String>,
     pub id: Option<i32>,
     pub version: Option<i32>,
-    /// The schema itself, which is registered if the subject lacks it.
+    /// The schema text. It is registered if the subject does not contain it yet.
     pub text: Option<String>,
 }
 
-/// The schema in which keys or values were written.
+/// The registered schema with which a request's keys or values were encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsedSchema {
     pub id: i32,
@@ -31,7 +32,7 @@ pub struct UsedSchema {
     pub kind: Kind,
 }
 
-/// What a subject is named after.
+/// The rule that derives a subject's name from the topic name, the record name, or both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Strategy {
     Topic,
@@ -40,7 +41,7 @@ enum Strategy {
 }
 
 impl SchemaChoice {
-    /// Refuses fields that contradict each other, or that are not enough.
+    /// Fails if the fields contradict each other, are invalid, or do not suffice to identify a schema.
     pub fn check(&self, part: Part) -> Result<(), Problem> {
         let ways = [self.id.is_some(), self.version.is_some(), self.text.is_some()];
         let mistake = if ways.into_iter().filter(|is_used| *is_used).count() > 1 {
@@ -72,12 +73,13 @@ impl SchemaChoice {
         }
     }
 
-    /// Whether the subject follows from the schema.
+    /// Returns whether the subject name depends on the record name in the schema.
     pub fn needs_record_name(&self) -> bool {
         self.strategy() != Some(Strategy::Topic)
     }
 
-    /// The subject. `record_name` is that of the schema, if it is needed and the schema has one.
+    /// Returns the subject under which to look up or register the schema. `record_name` is the schema's record
+    /// name, if the strategy needs one and the schema has one.
     pub fn subject_for(
         &self,
         topic: &str,
@@ -96,13 +98,14 @@ impl SchemaChoice {
         Ok(if self.strategy() == Some(Strategy::Record) { name } else { format!("{topic}-{name}") })
     }
 
-    /// Parses the text that was sent. That can take long.
+    /// Parses the schema text from the request. Parsing can be slow.
     pub fn parse(&self, part: Part) -> Result<Schema, Problem> {
         let (kind, text) = self.kind.zip(self.text.as_deref()).ok_or_else(|| schema_missing(part))?;
         Schema::parse(kind, text, &[]).map_err(|why| invalid(part, &why))
     }
 
-    /// Refuses a version in which the request cannot be written as it is meant.
+    /// Fails if `version` cannot be used for this request: its schema type differs from the requested type, or
+    /// it has an encryption rule, which the HTTP API cannot apply.
     pub fn admit(&self, part: Part, version: &Version) -> Result<(), Problem> {
         let id = version.id;
         if let Some(kind) = self.kind.filter(|kind| *kind != version.kind) {

@@ -1,4 +1,4 @@
-//! Turns the keys or the values of a request into the bytes of a schema, one at a step.
+//! Encodes the JSON keys or values of a produce request with a schema, one record per step.
 
 use super::{Part, text};
 use crate::{Code, Problem};
@@ -8,33 +8,37 @@ use highwater_schema::frame::{self, SchemaId};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many numbers, strings, lists and objects one key or value may have. The encoders need about 100 bytes for each.
+/// The maximum number of JSON values (numbers, strings, arrays and objects) in one key or value. The encoders
+/// need about 100 bytes of memory for each.
 const VALUES_MAX: usize = 500_000;
-/// Defaults can make a record much longer than its JSON, and only the JSON counts against the port's memory.
+/// The fixed part of the limit on a request's encoded size; the limit grows by `BYTES_PER_JSON_BYTE` for each
+/// byte of JSON. A limit is needed because field defaults can make a record much larger than its JSON, and only
+/// the JSON counts against the HTTP API's memory limit.
 const BYTES_FREE: usize = 1 << 20;
 const BYTES_PER_JSON_BYTE: usize = 8;
-/// Stands in the place of the id until the schema is registered.
+/// The placeholder that is written as the schema id until the schema is registered.
 const PENDING_ID: SchemaId = SchemaId::Id(i32::MAX);
 
-/// Names a key or value in a message, such as `records[3].value`.
+/// Formats the path of a record's key or value for an error message, such as `records[3].value`.
 pub type Place = fn(usize, Part) -> String;
 
-/// See the [module](self).
+/// Encodes either all keys or all values of a request with one schema. Call `step` until `is_done`, then call
+/// `finish`.
 #[derive(Debug)]
 pub struct Encoding {
     schema: Arc<Schema>,
     part: Part,
     place: Place,
-    /// The JSON of each record; `None` is null.
+    /// The JSON text of each record's key or value. `None` represents null.
     texts: Vec<Option<Bytes>>,
     encoded: Vec<u8>,
-    /// Where each record that is done lies in `encoded`.
+    /// The byte range in `encoded` of each record encoded so far. `None` represents null.
     ranges: Vec<Option<Range<usize>>>,
     bytes_max: usize,
 }
 
 impl Encoding {
-    /// Has encoded nothing yet.
+    /// Creates an encoder for the given JSON texts. Nothing is encoded until `step` is called.
     pub fn new(schema: Arc<Schema>, part: Part, texts: Vec<Option<Bytes>>, place: Place) -> Self {
         let json_bytes: usize = texts.iter().flatten().map(Bytes::len).sum();
         let bytes_max = BYTES_FREE + BYTES_PER_JSON_BYTE * json_bytes;
@@ -87,12 +91,13 @@ impl Encoding {
         Ok(())
     }
 
-    /// A record's bytes as they will be stored, but for the schema's id.
+    /// Returns the encoded key or value of the record at `index`, or `None` if it is null. The schema id is
+    /// still a placeholder.
     pub fn bytes_of(&self, index: usize) -> Option<&[u8]> {
         Some(&self.encoded[self.ranges[index].clone()?])
     }
 
-    /// The bytes of all records, with this id.
+    /// Writes the schema `id` into each encoded key or value, and returns them in record order.
     pub fn finish(mut self, id: i32) -> Vec<Option<Bytes>> {
         assert!(self.is_done(), "each record was encoded");
         let head = frame::join(SchemaId::Id(id), &[]);

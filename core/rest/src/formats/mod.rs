@@ -1,8 +1,8 @@
-//! Keys and values with schemas, and stored records as JSON.
+//! Encodes and decodes keys and values that have schemas, and renders stored records as JSON.
 //!
 //! ```text
-//!  writing   SchemaChoice ─▶ Question to the registry ─▶ Version ─▶ Schema ─▶ Encoding ─▶ bytes with the schema's id
-//!  reading   StoredRecord ─▶ Question to the registry ─▶ Version ─▶ Schema ─▶ Decoded  ─▶ one line of JSON
+//!  writing   SchemaChoice ─▶ VersionRequest ─▶ SchemaVersion ─▶ Schema ─▶ PartEncoder ─▶ bytes with the schema's id
+//!  reading   StoredRecord ─▶ VersionRequest ─▶ SchemaVersion ─▶ Schema ─▶ DecodedPart ─▶ one line of JSON
 //! ```
 
 mod cache;
@@ -23,7 +23,8 @@ pub use stored::{Decoded, DecodedRecord, Showing, StoredRecord};
 use crate::{Code, Problem};
 use highwater_schema::frame::{self, SchemaId};
 
-/// The refusal of a request in version 2 that has this part, but names no schema for it.
+/// Returns the error for a version 2 request whose records have keys or values (`part`), but which specifies no
+/// schema for them.
 pub fn schema_missing(part: Part) -> Problem {
     let code = if part == Part::Key { Code::KeySchemaMissing } else { Code::ValueSchemaMissing };
     let part = part.name();
@@ -33,7 +34,7 @@ pub fn schema_missing(part: Part) -> Problem {
     )
 }
 
-/// The refusal of a schema that the registry lacks or does not take.
+/// Returns the error for a schema that the registry lacks or rejects, or that the request cannot use.
 fn unusable_schema(part: Part, why: &str) -> Problem {
     const SERIALIZATION_FAILED: i32 = 42207;
     Problem::with_code(
@@ -43,17 +44,19 @@ fn unusable_schema(part: Part, why: &str) -> Problem {
     )
 }
 
-/// The text of a key that a serializer has written as a string of Avro or JSON Schema. This goes by its form, and asks no registry.
+/// Extracts the text of a key that a serializer wrote as an Avro or JSON Schema string, prefixed by a schema
+/// id. Checks only the form of the bytes, and does not query the registry. Returns `None` for any other key.
 pub fn framed_string(stored: &[u8]) -> Option<&[u8]> {
     let (SchemaId::Id(1..) | SchemaId::Guid(_), payload) = frame::split(stored)? else { return None };
     string_payload(payload)
 }
 
-/// The same without the schema's id.
+/// Extracts the text of a non-empty Avro or JSON string that has no schema id prefix. Returns `None` for any
+/// other payload.
 pub(crate) fn string_payload(payload: &[u8]) -> Option<&[u8]> {
     let text = match payload {
         [b'"', text @ .., b'"'] if !text.iter().any(|byte| matches!(byte, b'"' | b'\\')) => text,
-        // Avro writes twice the length, seven bits to a byte.
+        // Avro prefixes a string with its length as a zigzag varint: twice the length, seven bits per byte.
         [length @ ..0x80, text @ ..] if usize::from(*length) == 2 * text.len() => text,
         [low @ 0x80..=0xff, high @ 1..0x80, text @ ..]
             if (usize::from(*high) << 7) + usize::from(low & 0x7f) == 2 * text.len() =>

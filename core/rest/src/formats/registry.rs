@@ -1,4 +1,4 @@
-//! What the port asks the schema registry, and what the answers mean.
+//! Builds the requests that the records API sends to the schema registry, and parses the responses.
 
 use super::{Part, UsedSchema, unusable_schema};
 use crate::{Code, Problem};
@@ -13,29 +13,30 @@ use highwater_schema::{Kind, Schema, Source};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use std::collections::VecDeque;
 
-/// A call of the registry's API that is answered with one version of a subject.
+/// A request to the schema registry's REST API whose response describes one version of a subject.
 #[derive(Clone, Debug)]
 pub struct Question {
     pub method: &'static str,
-    /// The path with its query.
+    /// The request path, including the query string.
     pub target: String,
     pub body: Bytes,
-    /// The answer to a registration does not repeat the subject, nor that to a call by id the id.
+    /// The requested subject, saved because the response to a registration omits it.
     subject: String,
+    /// The requested schema id, saved because the response to a lookup by id omits it. 0 for other requests.
     id: i32,
 }
 
-/// One version of a subject.
+/// One version of a subject, as the schema registry returned it.
 #[derive(Clone, Debug)]
 pub struct Version {
     pub subject: Subject,
     pub number: i32,
-    /// 0 if it was asked for by its GUID.
+    /// The schema id, or 0 if the schema was requested by GUID.
     pub id: i32,
     pub kind: Kind,
-    /// Whether it is soft deleted.
+    /// Whether the version is soft-deleted.
     pub is_deleted: bool,
-    /// The name of a rule by which writers must encrypt.
+    /// The name of an enabled rule that requires producers to encrypt data, if the version has one.
     pub(super) encryption_rule: Option<String>,
     guid: String,
     text: String,
@@ -49,17 +50,18 @@ struct Reference {
     version: i32,
 }
 
-/// Why there is no schema. Each has a sentence.
+/// The reason why a schema could not be obtained from the registry. Each variant holds a message for the
+/// client.
 #[derive(Clone, Debug)]
 pub enum Refusal {
-    /// There is no such subject, version or schema.
+    /// The subject, version or schema does not exist.
     Absent(String),
     Forbidden(String),
-    /// The text is no schema.
+    /// The text is not a valid schema.
     Invalid(String),
-    /// The registry does not answer now.
+    /// The registry is temporarily unavailable.
     Away(String),
-    /// Any other reason, which a retry does not change.
+    /// Any other failure that a retry would not fix.
     Other(String),
 }
 
@@ -68,7 +70,8 @@ impl Question {
         Self { method: "GET", target, body: Bytes::new(), subject: String::new(), id: 0 }
     }
 
-    /// A schema by its id. The registry prefers the version and the context of `subject`.
+    /// Creates a request for a schema by its id or GUID. For an id, the registry prefers the version and the
+    /// context of `subject`.
     pub fn by_id(id: SchemaId, subject: &str) -> Self {
         match id {
             SchemaId::Id(id) => {
@@ -78,18 +81,19 @@ impl Question {
         }
     }
 
-    /// A version by its number, or else the latest.
+    /// Creates a request for the version `number` of `subject`, or for the latest version if `number` is
+    /// `None`.
     pub fn by_version(subject: &str, number: Option<i32>) -> Self {
         let which = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
         Self::get(format!("/subjects/{}/versions/{which}", escaped(subject)))
     }
 
-    /// The version that has this text.
+    /// Creates a request for the version of `subject` that has the given schema text.
     pub fn by_text(subject: &str, kind: Kind, text: &str) -> Self {
         Self::look_up(subject, kind, text, &VecDeque::new())
     }
 
-    /// The version of `subject` that has the same schema as another version.
+    /// Creates a request for the version of `subject` that has the same schema as `example`.
     pub fn by_example(subject: &str, example: &Version) -> Self {
         Self::look_up(subject, example.kind, &example.text, &example.references)
     }
@@ -110,13 +114,14 @@ impl Question {
         Self { method: "POST", target, body: body.into(), subject: subject.to_owned(), id: 0 }
     }
 
-    /// Registers what this look-up has not found.
+    /// Converts a lookup by schema text into a request that registers the schema. Used after the lookup found
+    /// nothing.
     pub fn into_registration(self) -> Self {
-        assert_eq!(self.method, "POST", "only a look-up has a schema");
+        assert_eq!(self.method, "POST", "only a lookup by text contains a schema");
         Self { target: self.target + "/versions", ..self }
     }
 
-    /// Reads the registry's response.
+    /// Parses the registry's response to this request.
     pub fn answer(&self, response: &Response) -> Result<Version, Refusal> {
         let unreadable = || Refusal::Other("The schema registry's answer cannot be read.".to_owned());
         let body = str::from_utf8(&response.body)
@@ -132,7 +137,7 @@ impl Question {
             404 => Refusal::Absent(message),
             403 => Refusal::Forbidden(message),
             _ if has_code(highwater_registry::Code::InvalidSchema) => Refusal::Invalid(message),
-            // A schema that a damaged disk has lost must not hold up its readers for ever.
+            // Not retriable: a schema that was lost to disk corruption must not block its consumers forever.
             _ if has_code(highwater_registry::Code::Internal) => Refusal::Other(message),
             429 | 500.. => Refusal::Away(message),
             _ => Refusal::Other(message),
@@ -164,12 +169,13 @@ impl Question {
 }
 
 impl Version {
-    /// Is the same for all versions that have this schema, and differs if an id is given anew.
+    /// Returns a cache key for the schema. The key is equal for all versions with this schema, and changes if
+    /// the id is reassigned to another schema.
     pub fn fingerprint(&self) -> String {
         format!("{} {} {}", self.guid, self.id, self.subject.context)
     }
 
-    /// What a response tells of it.
+    /// Returns the details of this version that a produce response reports.
     pub fn used(&self) -> UsedSchema {
         UsedSchema {
             id: self.id,
@@ -181,7 +187,7 @@ impl Version {
 }
 
 impl Refusal {
-    /// The sentence.
+    /// Returns the message that describes the failure.
     pub fn into_message(self) -> String {
         let (Self::Absent(message)
         | Self::Forbidden(message)
@@ -191,7 +197,8 @@ impl Refusal {
         message
     }
 
-    /// What a writer is told.
+    /// Converts the failure into the error response for a produce request. `part` says whether the key's or the
+    /// value's schema failed.
     pub fn into_problem(self, part: Part) -> Problem {
         match self {
             Self::Absent(why) => {
@@ -207,22 +214,23 @@ impl Refusal {
     }
 }
 
-/// Collects the texts that a schema refers to, directly or not, in the order in which the registry parses them.
+/// Collects the texts of all schemas that a schema references, directly or transitively, in the order in which
+/// the registry parses them.
 #[derive(Debug)]
 pub struct Sources {
     root: Version,
-    /// The versions whose references are being followed, each with the name under which it is used.
+    /// The stack of versions whose references are being resolved, each with the name by which it is referenced.
     path: Vec<(String, Version)>,
-    /// The name of the reference that is being asked for.
+    /// The name of the reference that is currently being requested.
     asked: String,
     names: SortedSet<String>,
-    /// Names and texts, each behind those that it uses.
+    /// The names and texts of the resolved references, each after the references that it depends on.
     found: Vec<(String, String)>,
     bytes: usize,
 }
 
 impl Sources {
-    /// Begins with this schema.
+    /// Creates a resolver for the references of `root`.
     pub fn of(root: Version) -> Self {
         Self {
             root,
@@ -234,7 +242,8 @@ impl Sources {
         }
     }
 
-    /// The next reference to ask for, whose answer goes to [`Sources::add`]. `None` if all are there.
+    /// Returns the request for the next unresolved reference, or `None` if all are resolved. Pass the result to
+    /// [`ReferenceResolver::add`].
     pub fn next_question(&mut self) -> Option<Question> {
         loop {
             let user = self.path.last_mut().map_or(&mut self.root, |(_, version)| version);
@@ -243,7 +252,7 @@ impl Sources {
                 self.found.push((name, complete.text));
                 continue;
             };
-            // The first reference of a name counts, which also ends cycles.
+            // Only the first reference with a given name is followed, which also breaks cycles.
             if self.names.insert(name.clone()) {
                 self.asked = name;
                 let question = Question::by_version(&subject.to_string(), Some(version));
@@ -252,7 +261,8 @@ impl Sources {
         }
     }
 
-    /// Takes the answer to the last question.
+    /// Adds the version that the registry returned for the last request. Fails if the references exceed the
+    /// count or size limit.
     pub fn add(&mut self, version: Version) -> Result<(), Refusal> {
         self.bytes += version.text.len();
         if self.names.len() > REFERENCES_MAX || self.bytes > REFERENCES_BYTES_MAX {
@@ -262,12 +272,12 @@ impl Sources {
         Ok(())
     }
 
-    /// The size of all texts.
+    /// Returns the total size of the root schema's text and all referenced texts.
     pub fn text_bytes(&self) -> usize {
         self.root.text.len() + self.bytes
     }
 
-    /// Parses the schema. That can take long.
+    /// Parses the root schema with its resolved references. Parsing can be slow.
     pub fn parse(&self) -> Result<Schema, Refusal> {
         let sources = Vec::from_iter(self.found.iter().map(|(name, text)| Source { name, text }));
         Schema::parse(self.root.kind, &self.root.text, &sources)
@@ -284,7 +294,8 @@ fn encryption_rule(rule_set: &Json) -> Option<String> {
 }
 
 fn escaped(subject: &str) -> PercentEncode<'_> {
-    // The audit log shows the path, and people search it for a topic's name.
+    // Leave the characters of topic names unescaped, because operators search the paths in the audit log for
+    // them.
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
     utf8_percent_encode(subject, ESCAPED)
 }

@@ -1,4 +1,5 @@
-//! A stored record as one line of JSON. No record fails: what cannot be shown as asked is Base64, and says so.
+//! Renders a stored record as one line of JSON. Rendering never fails: a key or value that does not fit the
+//! requested format is written as Base64, and marked as such.
 
 use super::Part;
 use super::text::{write_base64, write_json, write_number, write_string};
@@ -9,19 +10,22 @@ use highwater_schema::frame::{self, SchemaId};
 use highwater_schema::{Kind, Schema};
 use std::borrow::Cow;
 
-/// Field names can make the JSON of a record far longer than its bytes, by which the readers' memory is planned.
+/// The fixed part of the limit on the JSON size of a decoded key or value; the limit grows by
+/// `DECODED_BYTES_PER_BYTE` for each stored byte. A limit is needed because field names can make the JSON far
+/// larger than the stored bytes, on which the readers' memory budget is based.
 const DECODED_BYTES_FREE: usize = 256 << 10;
 const DECODED_BYTES_PER_BYTE: usize = 32;
 
-/// How keys and values are shown.
+/// The way in which a record's key and value are rendered in JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Showing {
-    /// The first that fits: decoded by its schema, as `highwater consume` does it; JSON; text.
-    Automatic,
+    /// Uses the first form that applies: decoded with its schema, as in `highwater consume`; JSON; text;
     /// Base64.
+    Automatic,
+    /// Renders the bytes as a Base64 string.
     Binary,
     Json,
-    /// Decoded by its schema, into the JSON that Confluent's proxy gives.
+    /// Decodes the bytes with their schema, into the same JSON as Confluent's REST Proxy.
     Schema,
 }
 
@@ -35,29 +39,29 @@ impl From<Format> for Showing {
     }
 }
 
-/// A record, and where it is stored.
+/// A borrowed record to render, with its topic, partition and offset.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredRecord<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
-    /// In milliseconds since 1970.
+    /// The record's timestamp in milliseconds since the Unix epoch.
     pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [Header],
 }
 
-/// What has become of a key or value that names a schema.
+/// The result of decoding a key or value that carries a schema id.
 #[derive(Debug)]
 pub enum Decoded {
-    /// One line of JSON.
+    /// The schema id, and the decoded data as one line of JSON.
     Json(SchemaId, Vec<u8>),
-    /// Why it stays bytes.
+    /// Decoding failed for this reason, so the raw bytes are rendered as Base64.
     Failed(String),
 }
 
-/// What has become of a record. A part that names no schema is `None`.
+/// The results of decoding a record's key and value. A field is `None` if that part has no schema id.
 #[derive(Debug, Default)]
 pub struct DecodedRecord {
     pub key: Option<Decoded>,
@@ -65,7 +69,7 @@ pub struct DecodedRecord {
 }
 
 impl Decoded {
-    /// Decodes the bytes behind the id. That can take long.
+    /// Decodes `payload`, the bytes that follow the schema id. Decoding can be slow.
     pub fn new(schema: &Schema, id: SchemaId, payload: &[u8], showing: Showing) -> Self {
         if schema.kind() == Kind::Json {
             let mut json = Vec::with_capacity(payload.len());
@@ -75,7 +79,8 @@ impl Decoded {
                 Self::Failed(format!("The bytes name schema {id}, but are not JSON."))
             };
         }
-        // A program must find a latitude of 0, which Protobuf does not write.
+        // Protobuf omits fields whose value is zero, but applications expect to find them, for example a
+        // latitude of 0.
         let decoded = if showing == Showing::Schema {
             schema.decode_standard(payload)
         } else {
@@ -93,7 +98,7 @@ impl Decoded {
 }
 
 impl<'a> StoredRecord<'a> {
-    /// A record that was fetched from this partition.
+    /// Wraps a record that was fetched from the given topic and partition.
     pub fn new(topic: &'a str, partition: PartitionIndex, record: &'a Record) -> Self {
         Self {
             topic,
@@ -106,13 +111,15 @@ impl<'a> StoredRecord<'a> {
         }
     }
 
-    /// Whether the registry has a say. If not, the record looks the same for all callers.
+    /// Returns whether rendering needs a schema from the registry. If not, the output is the same for all
+    /// callers.
     pub fn needs_schemas(&self, showing: Showing) -> bool {
         matches!(showing, Showing::Automatic | Showing::Schema)
             && (self.split(Part::Value).is_some() || self.split(Part::Key).is_some())
     }
 
-    /// The schema that a part names, in its first bytes or in a header, and the bytes for it.
+    /// Splits the key or value into its schema id, from its prefix or from a header, and its payload. Returns
+    /// `None` if the part is null or has no schema id.
     pub fn split(&self, part: Part) -> Option<(SchemaId, Cow<'a, [u8]>)> {
         let bytes = match part {
             Part::Key => self.key?,
@@ -120,11 +127,11 @@ impl<'a> StoredRecord<'a> {
         };
         let header = self.headers.iter().rfind(|header| header.key == part.header_name().as_bytes());
         let named = frame::split_record(header.and_then(|header| header.value.as_deref()), bytes);
-        // Every small number of eight bytes begins with the id 0, and registries count from 1.
+        // Registries assign ids from 1, and every small 64-bit integer would look like the id 0.
         named.filter(|(id, _)| *id != SchemaId::Id(0))
     }
 
-    /// Appends the record, without a line break.
+    /// Appends the record to `out` as a JSON object, without a line break.
     pub fn write(&self, showing: Showing, decoded: &DecodedRecord, out: &mut Vec<u8>) {
         out.extend_from_slice(br#"{"topic":"#);
         write_string(out, self.topic);
@@ -213,7 +220,7 @@ fn write_marked_base64(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     write_string(out, "base64");
 }
 
-/// In the form in which writers send a header.
+/// Appends a record header in the JSON form that produce requests use.
 fn write_header(out: &mut Vec<u8>, header: &Header) {
     out.extend_from_slice(br#"{"name":"#);
     match str::from_utf8(&header.key) {

@@ -1,13 +1,15 @@
-//! Writes JSON to a buffer, without a tree of values.
+//! Writes JSON directly to a buffer, without building a tree of values.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use highwater_schema::limits::DEPTH_MAX;
 use serde_json::value::RawValue;
 
-/// Appends `bytes` without their spaces and line breaks if they are JSON. Otherwise it appends nothing, and returns false.
+/// Appends `bytes` without insignificant whitespace if they are valid JSON. Otherwise appends nothing and
+/// returns `false`.
 ///
-/// JSON that nests too deeply counts as none, because the reader's parser would fail on the whole response.
+/// JSON that is nested too deeply is treated as invalid, because the client's parser would fail on the entire
+/// response.
 pub(super) fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
     if serde_json::from_slice::<&RawValue>(bytes).is_err() {
         return false;
@@ -34,12 +36,12 @@ pub(super) fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
     true
 }
 
-/// About how many values a JSON text has.
+/// Estimates the number of values in a JSON text.
 pub(super) fn count_values(json: &[u8]) -> usize {
     outside_of_strings(json).filter(|(_, byte)| matches!(byte, b',' | b'[' | b'{')).count()
 }
 
-/// The bytes of a JSON text that belong to no string, with their places.
+/// Returns the bytes of a JSON text that are outside of strings, each with its index.
 fn outside_of_strings(json: &[u8]) -> impl Iterator<Item = (usize, u8)> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -56,18 +58,18 @@ fn outside_of_strings(json: &[u8]) -> impl Iterator<Item = (usize, u8)> {
 }
 
 pub(super) fn write_string(out: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(out, text).expect("a vector takes all bytes");
+    serde_json::to_writer(out, text).expect("writing to a Vec cannot fail");
 }
 
 pub(super) fn write_number(out: &mut Vec<u8>, number: i64) {
-    serde_json::to_writer(out, &number).expect("a vector takes all bytes");
+    serde_json::to_writer(out, &number).expect("writing to a Vec cannot fail");
 }
 
-/// Appends a string of Base64.
+/// Appends `bytes` as a JSON string in Base64.
 pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    STANDARD.encode_slice(bytes, &mut out[start..]).expect("three bytes take four digits");
+    STANDARD.encode_slice(bytes, &mut out[start..]).expect("the buffer has four digits for every three bytes");
     out.push(b'"');
 }

@@ -1,16 +1,18 @@
-//! Reads the fields of a JSON body, and names the place of each mistake.
+//! Extracts the fields of a consumer request's JSON body. Each error message contains the path of the invalid
+//! field.
 //!
-//! As at Confluent, numbers and booleans may stand in quotes, and `null` is a field that is left out.
+//! As in Confluent's REST Proxy, numbers and booleans may be quoted, and `null` is equivalent to an absent
+//! field.
 
 use crate::{Code, Problem};
 use serde_json::{Map, Value};
 use std::ops::RangeInclusive;
 
-/// Enough for the offsets of 10,000 partitions.
+/// The maximum size of a consumer request's body. It suffices for the offsets of 10,000 partitions.
 const BODY_BYTES_MAX: usize = 1 << 20;
 const QUOTED_CHARS_MAX: usize = 64;
 
-/// Refuses a body whose tree would take much memory.
+/// Rejects a body that is so large that its parsed JSON tree would use too much memory.
 pub fn check_body_size(body: &[u8]) -> Result<(), Problem> {
     if body.len() > BODY_BYTES_MAX {
         let message =
@@ -20,17 +22,17 @@ pub fn check_body_size(body: &[u8]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The fields of an object that have not been taken yet.
+/// The fields of a JSON object that have not been extracted yet.
 pub(super) struct Fields {
-    /// What stands before a field's name in a message, such as `offsets[2].`.
+    /// The path that precedes a field's name in error messages, such as `offsets[2].`.
     place: String,
     rest: Map<String, Value>,
-    /// The code of a wrong value.
+    /// The error code to return for an invalid or missing value.
     code: Code,
 }
 
 impl Fields {
-    /// An empty body has no fields.
+    /// Parses a body as a JSON object. An empty body counts as an object without fields.
     pub(super) fn parse(body: &[u8], code: Code) -> Result<Self, Problem> {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let parsed =
@@ -46,7 +48,8 @@ impl Fields {
         Ok(Self { place: String::new(), rest, code })
     }
 
-    /// Refuses other fields than these: a misspelt one would change what the request does.
+    /// Fails if the object has a field that is not in `known`, because ignoring a misspelled field would change
+    /// the request's effect.
     pub(super) fn only(self, known: &[&str]) -> Result<Self, Problem> {
         let is_unknown =
             |(name, value): &(&String, &Value)| !value.is_null() && !known.contains(&name.as_str());
@@ -58,7 +61,7 @@ impl Fields {
         Err(Problem::new(Code::Invalid, message))
     }
 
-    /// Lets `alias` stand for `name`, unless both are there.
+    /// Accepts `alias` as another name for the field `name`. If both are present, `name` takes precedence.
     pub(super) fn alias(mut self, alias: &str, name: &str) -> Self {
         let aliased = self.take(alias);
         if let Some(value) = self.take(name).or(aliased) {
@@ -88,14 +91,14 @@ impl Fields {
         }
     }
 
-    /// A text in lower case, for comparing it with keywords.
+    /// Extracts a field as trimmed, lower-case text, for comparison with keywords.
     pub(super) fn keyword(&mut self, name: &str) -> Result<Option<String>, Problem> {
         Ok(self.text(name)?.map(|text| text.trim().to_ascii_lowercase()))
     }
 
     pub(super) fn number(&mut self, name: &str, range: RangeInclusive<i64>) -> Result<Option<i64>, Problem> {
         let Some(text) = self.text(name)? else { return Ok(None) };
-        // Some languages write each number with a fraction.
+        // Some languages serialize every number with a fraction.
         match text.strip_suffix(".0").unwrap_or(&text).trim().parse() {
             Ok(number) if range.contains(&number) => Ok(Some(number)),
             _ => Err(self.wrong(name, &format!("a whole number from {} to {}", range.start(), range.end()))),

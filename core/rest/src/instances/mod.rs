@@ -1,4 +1,4 @@
-//! Consumer instances of version 2: what their requests say, how far each has read, and the answers.
+//! Consumer instances of version 2 of the REST API: request parsing, consumption progress, and response bodies.
 
 mod answers;
 mod fields;

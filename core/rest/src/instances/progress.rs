@@ -1,10 +1,11 @@
-//! How far an instance has read in each of its partitions, and what of that may be committed.
+//! Tracks how far a consumer instance has read in each of its partitions, and which offsets may be committed.
 //!
-//! A record goes through three states:
+//! A record passes through three states:
 //!
-//! 1. *staged* in the answer of a poll. If that answer reaches nobody, the record is read again;
-//! 2. *in hand*: the client works on it, so its partition does not move to another member;
-//! 3. *done*, once the client polls again or commits it. Only now does an automatic commit cover it.
+//! 1. *Staged* in the response to a poll. If the response cannot be delivered, the record is read again.
+//! 2. *In progress*, once the response is sent. The client is processing the record, so its partition does not
+//!    move to another group member.
+//! 3. *Done*, once the client polls again or commits the record. Only then does an automatic commit cover it.
 
 use crate::Problem;
 use highwater_core::client::consumer::Position;
@@ -12,51 +13,56 @@ use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 
-/// The progress in one partition.
+/// A consumer instance's progress in one partition.
 #[derive(Debug, Default)]
 pub struct Cursor {
-    /// After all that was handed out; `None` until it is known where to begin.
+    /// The position after all records delivered to the client, or `None` until the start position is known.
     position: Option<Position>,
-    /// After all that the present poll has read.
+    /// The position after all records that the current poll has read, but not delivered yet.
     staged: Option<Position>,
-    /// The first position in each leader epoch that was read since the last seek.
+    /// The first position in each leader epoch that the instance has read since the last seek.
     epochs: Vec<Position>,
     committed: Option<Offset>,
-    /// After the last record that is staged or in hand.
+    /// The offset after the last record that is staged in a poll or that the client is still processing. `None`
+    /// if all records are done.
     unfinished: Option<Offset>,
-    /// Whether the group wants the partition for another member.
+    /// Whether the group has revoked the partition in order to assign it to another member.
     is_revoked: bool,
-    /// The last poll that got records of it.
+    /// The number of the last poll that returned records from this partition.
     served_in: u64,
-    /// Whether the position lies outside of the log.
+    /// Whether the position is outside the offset range of the leader's log.
     pub is_out_of_range: bool,
-    /// When the search for its first position began, while that lasts.
+    /// The time of the first attempt to look up the initial position. Cleared once the position is set.
     pub sought_since: Option<Timestamp>,
-    /// Reading from this offset meets a huge record.
+    /// A fetch offset whose response is known to contain a huge record. The next poll from this offset acquires
+    /// the permit for huge records before it decompresses anything.
     pub huge_after: Option<Offset>,
-    /// Why the last attempt to read has failed.
+    /// The error from the last attempt to read the partition, if that attempt failed.
     pub problem: Option<Problem>,
 }
 
 impl Cursor {
-    /// Where the next fetch begins, if the partition is to be fetched.
+    /// Returns the position for the next fetch, or `None` if the partition is revoked, out of range, or has no
+    /// position yet.
     pub fn next(&self) -> Option<Position> {
         if self.is_revoked || self.is_out_of_range { None } else { self.staged.or(self.position) }
     }
 
-    /// Whether it is held only until its records are done.
+    /// Returns whether the partition is revoked. The instance retains such a partition only until the client
+    /// has finished its records.
     pub const fn is_revoked(&self) -> bool {
         self.is_revoked
     }
 
-    /// Whether somebody has to find out where to go on.
+    /// Returns whether the position must be looked up or reset before the partition can be fetched.
     pub const fn lacks_position(&self) -> bool {
-        // A reset would pass over staged records that may yet be taken back.
+        // Defer the reset while records are staged: if their response is not delivered, the reset would skip
+        // them.
         let has_staged_records = self.staged.is_some() && self.unfinished.is_some();
         self.position.is_none() || (self.is_out_of_range && !has_staged_records)
     }
 
-    /// Goes on at `position`.
+    /// Sets the position from which reading continues, and discards staged progress and errors.
     pub fn seek(&mut self, position: Position) {
         self.position = Some(position);
         self.sought_since = None;
@@ -66,14 +72,16 @@ impl Cursor {
         self.problem = None;
     }
 
-    /// The group's committed offset is this.
+    /// Records that the group's committed offset is `offset`. Unfinished records count as done if the commit
+    /// covers all of them.
     pub fn note_commit(&mut self, offset: Offset) {
         self.committed = Some(offset);
         self.unfinished.take_if(|end| *end <= offset);
     }
 }
 
-/// See the [module](self).
+/// A consumer instance's progress in all its partitions. The [module documentation](self) describes the states
+/// of a record.
 #[derive(Debug, Default)]
 pub struct Progress {
     cursors: SortedMap<TopicPartition, Cursor>,
@@ -82,17 +90,19 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The partitions that the instance holds, revoked ones included.
+    /// Returns the progress of each partition that the instance owns, including revoked partitions that it has
+    /// not released yet.
     pub const fn cursors(&self) -> &SortedMap<TopicPartition, Cursor> {
         &self.cursors
     }
 
-    /// One of them.
+    /// Returns the progress of one partition, or `None` if the instance does not own the partition.
     pub fn cursor(&mut self, partition: TopicPartition) -> Option<&mut Cursor> {
         self.cursors.get_mut(&partition)
     }
 
-    /// Adds those of `assigned` that are new, and revokes all others.
+    /// Applies a new assignment: adds the new partitions, and marks the partitions that are not in `assigned`
+    /// as revoked.
     pub fn assign(&mut self, assigned: &SortedSet<TopicPartition>) {
         for partition in assigned {
             self.cursors.entry(*partition).or_default();
@@ -102,34 +112,35 @@ impl Progress {
         }
     }
 
-    /// Whether [`Progress::release`] would give up a partition.
+    /// Returns whether [`InstanceProgress::release`] would release a partition.
     pub fn can_release(&self) -> bool {
         self.cursors.values().any(|cursor| cursor.is_revoked && cursor.unfinished.is_none())
     }
 
-    /// Gives up the revoked partitions whose records are done.
+    /// Releases the revoked partitions whose records the client has finished.
     pub fn release(&mut self) {
         self.cursors.retain(|_, cursor| !cursor.is_revoked || cursor.unfinished.is_some());
     }
 
-    /// The group has taken all partitions away.
+    /// Drops all partitions immediately, because the group has taken them away from the instance.
     pub fn lose_all(&mut self) {
         self.has_lost_records_in_hand |= self.cursors.values().any(|cursor| cursor.unfinished.is_some());
         self.cursors.clear();
     }
 
-    /// Whether the client works on records whose partition the group has taken away.
+    /// Returns whether the instance lost a partition while the client was still processing records from it.
     pub const fn has_lost_records_in_hand(&self) -> bool {
         self.has_lost_records_in_hand
     }
 
-    /// The client is done with all that it was given.
+    /// Marks all delivered records as done.
     pub fn finish_records(&mut self) {
         self.has_lost_records_in_hand = false;
         self.cursors.values_mut().for_each(|cursor| cursor.unfinished = None);
     }
 
-    /// The present poll has read up to `next`. `last` is the last record that it took on the way, if it took any.
+    /// Records that the current poll has read `partition` up to `next`. `last` is the offset of the last record
+    /// that it added to the response, if any.
     pub fn stage(&mut self, partition: TopicPartition, last: Option<Offset>, next: Position) {
         let Some(cursor) = self.cursors.get_mut(&partition) else { return };
         cursor.staged = Some(next);
@@ -143,7 +154,8 @@ impl Progress {
         }
     }
 
-    /// The answer of the present poll is on its way to the client.
+    /// Advances each partition to its staged position, because the current poll's response is being sent to the
+    /// client.
     pub fn hand_out(&mut self) {
         self.polls += 1;
         for cursor in self.cursors.values_mut() {
@@ -151,7 +163,8 @@ impl Progress {
         }
     }
 
-    /// The answer of the present poll has reached nobody.
+    /// Discards the staged positions, because the current poll's response could not be delivered. The records
+    /// will be read again.
     pub fn take_back(&mut self) {
         for cursor in self.cursors.values_mut() {
             if cursor.staged.take().is_some() {
@@ -161,26 +174,27 @@ impl Progress {
         }
     }
 
-    /// Whether there are partitions, and each has a position.
+    /// Returns whether the instance has at least one partition, and every partition has a position.
     pub fn is_ready(&self) -> bool {
         !self.cursors.is_empty() && !self.cursors.values().any(Cursor::lacks_position)
     }
 
-    /// The leader does not have the offset that was fetched.
+    /// Records that the fetch offset of `partition` is outside the leader's log.
     pub fn note_out_of_range(&mut self, partition: TopicPartition) {
         if let Some(cursor) = self.cursor(partition) {
             cursor.is_out_of_range = true;
         }
     }
 
-    /// How the last attempt to read a partition has ended.
+    /// Records the result of the last attempt to read `partition`: an error, or `None` for success.
     pub fn note_problem(&mut self, partition: TopicPartition, problem: Option<Problem>) {
         if let Some(cursor) = self.cursor(partition) {
             cursor.problem = problem;
         }
     }
 
-    /// Why a partition cannot be read. What only the client can mend comes first.
+    /// Returns the read error of one partition, if any has one. Non-retriable errors, which only the client can
+    /// fix, take precedence.
     pub fn problem(&self) -> Option<&Problem> {
         self.cursors
             .values()
@@ -188,7 +202,8 @@ impl Progress {
             .min_by_key(|problem| problem.is_retriable())
     }
 
-    /// Forgets the problems that only the client can mend, and returns one. They come back with the next attempt.
+    /// Clears all non-retriable errors, which only the client can fix, and returns the first. They recur on the
+    /// next attempt if the cause remains.
     pub fn take_lasting_problem(&mut self) -> Option<Problem> {
         let mut first = None;
         for cursor in self.cursors.values_mut() {
@@ -197,15 +212,16 @@ impl Progress {
         first
     }
 
-    /// The partitions to fetch, those first that have waited longest. So a backlog in one starves no other.
+    /// Returns the partitions to fetch with their positions, least recently served first, so that a backlog in
+    /// one partition cannot starve the others.
     pub fn in_turn(&self) -> Vec<(TopicPartition, Position)> {
         let turns =
             self.cursors.iter().filter_map(|(at, cursor)| Some(((cursor.served_in, *at), cursor.next()?)));
         turns.collect::<SortedMap<_, _>>().into_iter().map(|((_, at), position)| (at, position)).collect()
     }
 
-    /// An offset to commit, with the leader epoch of the record before it if this instance has read that. By the epoch a
-    /// successor notices that the log was truncated meanwhile (KIP-320).
+    /// Pairs an offset to commit with the leader epoch of the preceding record, if this instance has read that
+    /// record. The epoch lets the partition's next consumer detect a log truncation (KIP-320).
     pub fn with_epoch(&self, partition: TopicPartition, offset: Offset) -> Position {
         let has_read = |cursor: &&Cursor| cursor.position.is_some_and(|end| offset <= end.offset);
         let cursor = self.cursors.get(&partition).filter(has_read);
@@ -213,12 +229,14 @@ impl Progress {
         Position { offset, leader_epoch: first.map_or(LeaderEpoch::NONE, |first| first.leader_epoch) }
     }
 
-    /// What a commit without offsets covers.
+    /// Returns the offset after the delivered records of each partition. A commit request without explicit
+    /// offsets commits these.
     pub fn handed_out(&self) -> Vec<(TopicPartition, Offset)> {
         self.cursors.iter().filter_map(|(at, cursor)| Some((*at, cursor.position?.offset))).collect()
     }
 
-    /// What an automatic commit covers.
+    /// Returns the offsets for an automatic commit: the positions of the partitions whose records are all done
+    /// but not yet committed.
     pub fn done_and_uncommitted(&self) -> Vec<(TopicPartition, Offset)> {
         let mut offsets = self.handed_out();
         offsets.retain(|(at, offset)| {

@@ -1,4 +1,4 @@
-//! What a client asks of its instance.
+//! Parses the requests that a client sends to its consumer instance.
 
 use super::fields::Fields;
 use super::settings::positive;
@@ -13,12 +13,12 @@ const TOPICS_MAX: usize = 1000;
 const TOPIC_BYTES_MAX: usize = 249;
 const TOPIC_NAME: &str = "the name of a topic: up to 249 letters, digits, '.', '_' and '-'";
 
-/// A partition, by the name of its topic.
+/// A partition, identified by topic name and index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NamedPartition {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition index.
     pub index: PartitionIndex,
 }
 
@@ -28,80 +28,81 @@ impl fmt::Display for NamedPartition {
     }
 }
 
-/// An offset of a group, as Kafka stores it.
+/// A consumer group's offset for one partition, in the form in which Kafka stores it.
 #[derive(Debug)]
 pub struct NamedOffset {
-    /// Where it applies.
+    /// The partition to which the offset applies.
     pub partition: NamedPartition,
-    /// The next record to read.
+    /// The offset of the next record to read.
     pub offset: Offset,
-    /// A text of the client.
+    /// Arbitrary text that the client stores with the offset.
     pub metadata: String,
 }
 
-/// What an instance subscribes to.
+/// The topics to which a consumer instance subscribes.
 #[derive(Debug)]
 pub enum Topics {
-    /// These topics.
+    /// An explicit list of topic names.
     Named(Vec<String>),
-    /// Those whose whole name matches this regular expression.
+    /// All topics whose entire name matches this regular expression.
     Matching(String),
 }
 
-/// Where to go on in a partition.
+/// The position to which a seek moves a consumer instance in a partition.
 #[derive(Clone, Copy, Debug)]
 pub enum SeekTarget {
-    /// At this record.
+    /// The record at this offset.
     Offset(Offset),
-    /// At the first record of this time or later, or else at the end.
+    /// The first record with this timestamp or a later one, or the end of the partition if there is none.
     Time(Timestamp),
-    /// At the first record.
+    /// The first record of the partition.
     Beginning,
-    /// After the last record.
+    /// The position after the last record of the partition.
     End,
 }
 
-/// The parameters of one poll.
+/// The query parameters that limit the duration and response size of one poll.
 #[derive(Clone, Copy, Debug)]
 pub struct PollLimits {
-    /// `timeout`
+    /// The `timeout` parameter: the maximum time to wait for records. `None` selects the instance's default.
     pub wait: Option<Duration>,
-    /// `max_bytes`, which counts stored keys and values.
+    /// The `max_bytes` parameter: the maximum total size of the returned keys and values, as stored.
     pub bytes_max: usize,
 }
 
-/// One request to an instance.
+/// A parsed request to a consumer instance.
 #[derive(Debug)]
 pub enum Command {
-    /// Ends it.
+    /// Deletes the instance.
     Delete,
-    /// Commits these offsets, or else all that was handed out.
+    /// Commits the given offsets, or with `None` the offsets of all records delivered so far.
     Commit(Option<Vec<NamedOffset>>),
-    /// Shows the committed offsets of these partitions, or else of all that it reads.
+    /// Returns the committed offsets of the given partitions, or with `None` of all partitions that the
+    /// instance reads.
     Committed(Option<Vec<NamedPartition>>),
-    /// Replaces its subscription.
+    /// Replaces the instance's subscription.
     Subscribe(Topics),
-    /// Shows its subscription.
+    /// Returns the instance's subscription.
     Subscription,
-    /// Ends its subscription or assignment.
+    /// Clears the instance's subscription or manual assignment.
     Unsubscribe,
-    /// Replaces the partitions that it reads without joining the group.
+    /// Replaces the instance's manual assignment: the partitions that it reads without joining the group.
     Assign(Vec<NamedPartition>),
-    /// Shows the partitions that it reads.
+    /// Returns the partitions that the instance reads.
     Assignment,
-    /// Moves in these partitions.
+    /// Seeks to the given target in each listed partition.
     Seek(Vec<(NamedPartition, SeekTarget)>),
-    /// Moves in all partitions that it reads.
+    /// Seeks to the target in all partitions that the instance reads.
     SeekAll(SeekTarget),
-    /// Hands out the next records.
+    /// Returns the next records to the client.
     Poll(PollLimits),
 }
 
-/// Reads a date with a time of day.
+/// A function that parses a date and time, and returns `None` for invalid text.
 type ParseTime = fn(&str) -> Option<Timestamp>;
 
 impl Command {
-    /// Reads a request.
+    /// Parses the query parameters and body of a request for `action`.
     pub fn parse(
         action: InstanceAction,
         query: &Query,
@@ -113,7 +114,7 @@ impl Command {
             let mut fields = fields(&["partitions"])?;
             partitions(&mut fields)?.ok_or_else(|| fields.missing("partitions"))
         };
-        // An empty list means what it means to Java's consumer.
+        // An empty list means all assigned partitions, as in the Java consumer.
         let seek_to = |target, named: Vec<NamedPartition>| match named.is_empty() {
             true => Self::SeekAll(target),
             false => Self::Seek(named.into_iter().map(|partition| (partition, target)).collect()),
@@ -146,7 +147,8 @@ fn is_topic_name(name: &str) -> bool {
     (1..=TOPIC_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_legal)
 }
 
-/// Other fields are passed over, so that a client can send a record back as it got it.
+/// Parses the `topic` and `partition` fields of a list item. Other fields are ignored, so a client can send
+/// back a record exactly as it received it.
 fn partition(item: &mut Fields) -> Result<NamedPartition, Problem> {
     let topic = item
         .text("topic")?
@@ -170,7 +172,7 @@ fn commit(mut fields: Fields) -> Result<Command, Problem> {
     for mut item in items {
         offsets.push(NamedOffset {
             partition: partition(&mut item)?,
-            // The client names the last record that is done.
+            // The client sends the offset of the last processed record, but Kafka stores the next offset.
             offset: offset(&mut item, -1)?.plus(1),
             metadata: item.text("metadata")?.unwrap_or_default(),
         });
@@ -227,9 +229,11 @@ fn seek(mut fields: Fields, parse_time: ParseTime) -> Result<Command, Problem> {
     Ok(Command::Seek(targets))
 }
 
-/// Java writes a time as seconds since 1970, and records show milliseconds.
+/// Converts a number to a timestamp. Java serializes a time as seconds since the Unix epoch, while records
+/// carry milliseconds, so the unit is inferred from the magnitude.
 const fn time_of_number(number: i64) -> Timestamp {
-    /// The year 1973 in milliseconds, and 5138 in seconds.
+    /// The threshold below which a number is interpreted as seconds. It is the year 1973 in milliseconds, and
+    /// the year 5138 in seconds.
     const SECONDS_MAX: i64 = 100_000_000_000;
     Timestamp(if number < SECONDS_MAX { number.saturating_mul(1000) } else { number })
 }

@@ -1,4 +1,4 @@
-//! What a client chooses when it creates an instance.
+//! Parses the settings with which a client creates a consumer instance.
 
 use super::fields::Fields;
 use crate::{Code, Format, Problem};
@@ -17,40 +17,40 @@ const POLL_WAIT: &str = "consumer.request.timeout.ms";
 const RECORDS_MAX: &str = "max.poll.records";
 const ISOLATION: &str = "isolation.level";
 
-/// Where an instance begins without a committed offset, or with one that is outside of the log.
+/// The `auto.offset.reset` policy: where an instance starts if the committed offset is missing or out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// At the first record.
+    /// Start at the first record of the partition.
     Earliest,
-    /// After the last record.
+    /// Start after the last record of the partition.
     Latest,
-    /// Nowhere: polls fail until the client sets a position.
+    /// Do not reset: polls fail until the client seeks to a position.
     None,
 }
 
-/// The settings of an instance.
+/// The settings that a client chooses for a consumer instance.
 #[derive(Debug)]
 pub struct Settings {
-    /// Its name, if the client has chosen one.
+    /// The instance name, if the client chose one.
     pub name: Option<String>,
-    /// How keys and values are shown.
+    /// The format in which polls return keys and values.
     pub format: Format,
-    /// `auto.offset.reset`
+    /// `auto.offset.reset`: where to start if the committed offset is missing or out of range.
     pub reset: OffsetReset,
-    /// `auto.commit.enable`
+    /// `auto.commit.enable`: whether the offsets of finished records are committed automatically.
     pub commits_automatically: bool,
-    /// `fetch.min.bytes`
+    /// `fetch.min.bytes`: the number of bytes that a poll waits for before it returns.
     pub poll_bytes_min: usize,
-    /// `consumer.request.timeout.ms`
+    /// `consumer.request.timeout.ms`: how long a poll waits for records by default.
     pub poll_wait: Duration,
-    /// `max.poll.records`
+    /// `max.poll.records`: the maximum number of records that one poll returns.
     pub poll_records_max: usize,
-    /// `isolation.level`
+    /// `isolation.level`: whether polls return records of open and aborted transactions.
     pub isolation: Isolation,
 }
 
 impl Settings {
-    /// Reads the body of `POST /consumers/GROUP`, which may be empty.
+    /// Parses the body of `POST /consumers/GROUP`, which may be empty.
     pub fn parse(body: &[u8]) -> Result<Self, Problem> {
         let mut fields = Fields::parse(body, Code::InvalidConsumerConfig)?
             .alias("id", NAME)
@@ -95,12 +95,14 @@ impl Settings {
     }
 }
 
-/// Clients of Confluent's proxy ask for a default with 0 or -1.
+/// Returns `number` if it is positive, and otherwise `None`. Clients of Confluent's REST Proxy send 0 or -1 to
+/// request the default.
 pub(super) fn positive(number: Option<i64>) -> Option<usize> {
     usize::try_from(number?).ok().filter(|number| *number > 0)
 }
 
-/// Refuses a name that could not stand in a URL or in a line of the log. `owner` is such as "a group".
+/// Rejects a group or instance name that cannot safely appear in a URL or a log line. `owner` describes the
+/// named object in the error message, for example "a group".
 pub fn check_name(owner: &str, name: &str) -> Result<(), Problem> {
     if name.len() > NAME_BYTES_MAX
         || matches!(name.trim(), "" | "." | "..")

@@ -1,4 +1,5 @@
-//! The kinds of fields that both versions have. `null` is the same as no field.
+//! Parsers for the field types that version 2 and version 3 produce requests share. `null` is equivalent to an
+//! absent field.
 
 use super::HEADERS_MAX;
 use super::reader::{Reader, malformed};
@@ -11,7 +12,7 @@ use highwater_core::batch::Header;
 use highwater_core::time::Timestamp;
 use highwater_schema::json::shortened;
 
-/// As lenient as Confluent's decoder.
+/// A Base64 decoder that is as lenient as Confluent's: padding is optional, and trailing bits are ignored.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -20,7 +21,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 impl Reader<'_> {
-    /// Confluent also takes `"3"` and `3.0`.
+    /// Reads an optional 32-bit integer. Also accepts `"3"` and `3.0`, as Confluent's REST Proxy does.
     pub(super) fn integer(&mut self) -> Result<Option<i32>, Problem> {
         const WHAT: &str = "a whole number of 32 bits";
         if self.null() {
@@ -37,7 +38,7 @@ impl Reader<'_> {
         if self.null() { Ok(None) } else { Ok(Some(self.string()?.into_owned())) }
     }
 
-    /// A schema in a string, or as the JSON that it is.
+    /// Reads an optional schema text, given either as a string or as inline JSON.
     pub(super) fn schema(&mut self) -> Result<Option<String>, Problem> {
         match self.peek() {
             Some(b'{' | b'[') => Ok(Some(String::from_utf8_lossy(&self.json()?).into_owned())),
@@ -57,14 +58,15 @@ impl Reader<'_> {
             return Err(malformed("expected binary data as a string in Base64"));
         }
         let text = self.string()?;
-        // The `base64` command and Android's encoder break lines.
+        // The `base64` command and Android's encoder insert line breaks.
         let decoded = BASE64.decode(&*text).or_else(|_| BASE64.decode(text.replace(['\r', '\n'], "")));
         let decoded =
             decoded.map_err(|_| malformed("the string is not Base64, in the alphabet with + and /"))?;
         Ok(Some(decoded.into()))
     }
 
-    /// RFC 3339, or a count since 1970.
+    /// Reads an optional timestamp, given in RFC 3339 format or as seconds or milliseconds since the Unix
+    /// epoch.
     pub(super) fn timestamp(&mut self) -> Result<Option<Timestamp>, Problem> {
         const WHAT: &str = "a time with its zone, such as \"2026-11-22T19:30:05.250Z\", or seconds or milliseconds since 1970";
         if self.null() {
@@ -100,7 +102,7 @@ impl Reader<'_> {
         let mut value = None;
         self.object(&mut |reader, field| {
             match field {
-                // Strimzi's bridge calls it `key`.
+                // Strimzi's Kafka Bridge uses `key` for the header name.
                 "name" | "key" if name.is_none() => name = reader.text()?,
                 "value" => value = reader.base64()?,
                 _ => return Err(reader.unknown_field("name or value")),
@@ -112,7 +114,9 @@ impl Reader<'_> {
     }
 }
 
-/// Confluent reads a count as seconds, and Strimzi as milliseconds. Twelve digits of seconds would be after the year 5000.
+/// Parses a numeric timestamp into milliseconds since the Unix epoch. Confluent's REST Proxy interprets the
+/// number as seconds, and Strimzi as milliseconds. Twelve or more digits are read as milliseconds, because as
+/// seconds they would be after the year 5000.
 fn counted_ms(text: &str) -> Option<i64> {
     const SECONDS_DIGITS_MAX: usize = 11;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));

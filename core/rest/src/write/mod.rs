@@ -1,8 +1,11 @@
-//! Writing records: from a request's body to batches, and from their outcomes to the answer.
+//! The produce path of the REST API: parses request bodies, batches their records, and builds responses from
+//! the outcomes.
 //!
 //! ```text
-//! body ─▶ v2::parse ───────────┬─▶ Target::check ─▶ Queues ─▶ leaders ─▶ Outcome ─▶ v2::answer, v3::Reporter
-//!     └─▶ Splitter ─▶ v3::parse ┘
+//! body ─▶ v2::parse ──────────────────┬─▶ ProduceTarget::check ─▶ ProduceQueues ─▶ leaders ─▶ RecordOutcome
+//!     └─▶ RecordSplitter ─▶ v3::parse ┘
+//!
+//! RecordOutcome ─▶ v2::build_response, v3::ReportWriter
 //! ```
 
 mod fields;
@@ -25,25 +28,27 @@ use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// The most records in a request that is no chunked stream.
+/// The maximum number of records in a produce request, unless its body is a chunked stream.
 pub const RECORDS_MAX: usize = 100_000;
 
-/// The most headers in a request of version 2, or in a record of version 3.
+/// The maximum number of record headers in a version 2 request, or in one version 3 record.
 pub const HEADERS_MAX: usize = 200_000;
 
-/// About what a record or a header takes in memory besides its data, with its part of the answer.
+/// The approximate memory overhead of one record or header, excluding its data but including its share of the
+/// response.
 const ITEM_BYTES: usize = 200;
 
-/// A record as a caller has sent it.
+/// A record as parsed from a produce request, before schema encoding and partition assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Draft {
-    /// The partition, if the caller has named one.
+    /// The partition, if the caller specified one.
     pub partition: Option<PartitionIndex>,
-    /// A key or a value with a schema is JSON until it is encoded.
+    /// The record's contents. A key or value that has a schema holds JSON until it is encoded.
     pub record: NewRecord,
 }
 
-/// Estimates, before a text is parsed, what its records can take in memory. `{}` is a record, so the length does not tell.
+/// Estimates the memory that the records in a JSON text can need, before the text is parsed. The length alone
+/// is not enough, because even `{}` is a record.
 pub fn memory_bytes_of(text: &[u8]) -> usize {
     let objects = memchr::memchr_iter(b'{', text).count();
     text.len() + objects.min(RECORDS_MAX + HEADERS_MAX) * ITEM_BYTES
@@ -53,32 +58,32 @@ fn too_many_records() -> Problem {
     Problem::new(Code::TooLarge, format!("a request may have {RECORDS_MAX} records; send fewer at once"))
 }
 
-/// Where a record is stored.
+/// The partition, offset and timestamp of a successfully produced record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// Its partition.
+    /// The partition that contains the record.
     pub partition: PartitionIndex,
-    /// Its offset.
+    /// The record's offset in the partition.
     pub offset: Offset,
-    /// The time that consumers see.
+    /// The record's timestamp as consumers see it.
     pub timestamp: Timestamp,
 }
 
-/// What became of a record.
+/// The result of producing one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// All in-sync replicas have it.
+    /// All in-sync replicas have stored the record.
     Stored(Stored),
-    /// It is not stored, for this reason.
+    /// The record was rejected with this error, and is not stored.
     Refused(Arc<Problem>),
-    /// It is not stored, because an earlier record of its request and partition was refused.
+    /// The record is not stored, because an earlier record of the same request and partition failed.
     Skipped,
-    /// It may be stored or not. The text says why no leader has acknowledged it.
+    /// The record may or may not be stored. The text explains why no leader acknowledged it.
     Unknown(Arc<str>),
 }
 
 impl Outcome {
-    /// Where the record is, or what its caller is told instead.
+    /// Returns the metadata of the stored record, or the error to send to the caller.
     pub fn result(&self) -> Result<Stored, Problem> {
         let message = match self {
             Self::Stored(stored) => return Ok(*stored),

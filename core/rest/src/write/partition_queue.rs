@@ -1,7 +1,9 @@
-//! The records of all callers for one partition. One batch is under way, and what arrives meanwhile forms the next.
+//! Queues the records of all HTTP callers for one partition. At most one batch is in flight, and the records
+//! that arrive in the meantime form the next batch.
 //!
-//! A batch keeps its sequence through all attempts, so leaders store it once (KIP-98). When one is given up, the
-//! partition's producer epoch rises (KIP-360). That fences late copies of the batch, and concerns no other partition.
+//! A batch keeps its sequence number across retries, so leaders store it only once (KIP-98). When a batch is
+//! abandoned, the partition's producer epoch is bumped (KIP-360). That fences delayed copies of the batch
+//! without affecting other partitions.
 
 use super::queues::{Member, Requests};
 use super::target::fits;
@@ -15,36 +17,37 @@ use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A batch takes no further record beyond this size.
+/// The maximum size of a batch. Only a batch with a single record can be larger.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 
-/// One attempt to send a batch.
+/// One attempt to send a record batch to its partition's leader.
 #[derive(Clone, Debug)]
 pub struct Attempt {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// Where to.
+    /// The destination partition.
     pub partition: TopicPartition,
-    /// The batch.
+    /// The encoded record batch.
     pub bytes: Bytes,
     pub(super) number: u64,
 }
 
-/// What came of an [`Attempt`].
+/// The result of a [`BatchAttempt`].
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// All in-sync replicas have the batch.
+    /// All in-sync replicas have stored the batch.
     Appended {
-        /// Of its first record.
+        /// The offset of the batch's first record.
         offset: Offset,
-        /// The leader's time, if the topic stores that.
+        /// The leader's append time, which is relevant if the topic uses `LogAppendTime`.
         append_time: Timestamp,
     },
-    /// The leader's error, or `NetworkException` if it gave no answer; and what to tell callers of it.
+    /// The attempt failed. Holds the leader's error code, or `NetworkException` if the leader did not respond,
+    /// and a message for the callers.
     Failed(ErrorCode, String),
 }
 
-/// How the next batch of a partition is numbered.
+/// The producer id, epoch and sequence number for a partition's next batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Session {
     pub(super) id: ProducerId,
@@ -53,7 +56,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Before the partition's first batch.
+    /// The state before a partition's first batch, when it has no producer id yet.
     pub(super) const NONE: Self = Self { epoch: Self::SPENT, ..Self::new(ProducerId::NONE) };
     const SPENT: ProducerEpoch = ProducerEpoch(i16::MAX);
 
@@ -61,7 +64,8 @@ impl Session {
         Self { id, epoch: ProducerEpoch(0), sequence: Sequence(0) }
     }
 
-    /// Whether the partition needs another producer id.
+    /// Returns whether the partition needs a new producer id, because it has none, was fenced, or has run out
+    /// of epochs.
     pub(super) fn is_spent(self) -> bool {
         self.epoch == Self::SPENT
     }
@@ -79,6 +83,7 @@ struct Batch {
     attempts: u32,
 }
 
+/// The records that are waiting to be produced to one partition, and the batch that is currently being sent.
 #[derive(Debug)]
 pub(super) struct PartitionQueue {
     topic: Arc<str>,
@@ -88,13 +93,14 @@ pub(super) struct PartitionQueue {
     pub(super) timestamp_type: TimestampType,
     pub(super) waiting: VecDeque<Member>,
     batch: Option<Batch>,
-    /// The broker and the number of the attempt that is under way.
+    /// The destination broker and the number of the in-flight attempt, if any.
     pub(super) sent: Option<(BrokerId, u64)>,
-    /// Small while the queue searches a refused batch for the record at fault.
+    /// The maximum number of records in the next batch. It is halved after a rejection, to isolate the invalid
+    /// record, and doubled after each success.
     records_max: usize,
-    /// When a batch was last stored, or the queue began.
+    /// The time at which a batch was last stored, or else at which the queue was created.
     pub(super) progressed: Instant,
-    /// What has kept records from being stored since then.
+    /// The latest reason why records could not be stored. Cleared when a batch is stored.
     pub(super) obstacle: Option<String>,
 }
 
@@ -124,12 +130,12 @@ impl PartitionQueue {
         self.batch.is_none() && self.waiting.is_empty()
     }
 
-    /// All records that have no outcome yet.
+    /// Returns all records in the queue that have no outcome yet, starting with the current batch.
     pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
         self.batch.iter().flat_map(|batch| &batch.members).chain(&self.waiting)
     }
 
-    /// Why the records have no acknowledgement.
+    /// Returns the `Unknown` outcome for this queue's records, with the reason why they were not acknowledged.
     pub(super) fn doubt(&self) -> Outcome {
         let why = self.obstacle.as_deref().unwrap_or("its leader has not answered in time");
         Outcome::Unknown(
@@ -137,9 +143,9 @@ impl PartitionQueue {
         )
     }
 
-    /// Sends the batch again, or else the next one.
+    /// Starts an attempt to send the current batch again, or a new batch if there is no current one.
     pub(super) fn send(&mut self, leader: BrokerId, number: u64, requests: &Requests) -> Attempt {
-        assert!(self.sent.is_none(), "one attempt is under way at a time");
+        assert!(self.sent.is_none(), "only one attempt may be in flight");
         let mut batch = self.batch.take().unwrap_or_else(|| self.seal(requests));
         batch.attempts += 1;
         let bytes = batch.bytes.clone();
@@ -153,7 +159,7 @@ impl PartitionQueue {
         let mut builder = Builder::new(Codec::None).idempotent(id, epoch, sequence);
         let bytes_max = self.batch_bytes_max.min(BATCH_BYTES_MAX);
         for member in self.waiting.iter().take(self.records_max) {
-            let record = requests.record(*member).expect("a request's records leave the queues when it ends");
+            let record = requests.record(*member).expect("the records of a completed request are removed from the queues");
             if !builder.is_empty() && !fits(builder.size_bytes() + record.size_bytes(), bytes_max) {
                 break;
             }
@@ -165,10 +171,10 @@ impl PartitionQueue {
         Batch { bytes: batch.bytes().clone(), members, attempts: 0 }
     }
 
-    /// Takes the reply to the attempt that is under way.
+    /// Handles the reply to the in-flight attempt.
     pub(super) fn settle(&mut self, reply: Reply, now: Instant, requests: &mut Requests) {
         self.sent = None;
-        let batch = self.batch.take().expect("an attempt is of a batch");
+        let batch = self.batch.take().expect("an in-flight attempt has a batch");
         match reply {
             Reply::Appended { offset, append_time } => {
                 self.acknowledge(&batch, offset, append_time, requests);
@@ -188,7 +194,7 @@ impl PartitionQueue {
     }
 
     fn acknowledge(&self, batch: &Batch, first: Offset, append_time: Timestamp, requests: &mut Requests) {
-        // The answer to a duplicate has a time in any case.
+        // The response to a duplicate batch contains a timestamp even if the topic uses CreateTime.
         let has_leaders_time =
             self.timestamp_type == TimestampType::LogAppendTime && append_time != Timestamp::NONE;
         for (delta, member) in (0..).zip(&batch.members) {
@@ -199,14 +205,16 @@ impl PartitionQueue {
         }
     }
 
-    /// The entrance has checked each record. But a setting may just have changed, or differ at the leader.
+    /// Handles a non-retriable error from the leader. Each record was validated on arrival, but a topic setting
+    /// may have changed since, or may differ at the leader.
     fn handle_refusal(&mut self, batch: &Batch, code: ErrorCode, why: String, requests: &mut Requests) {
         let is_fenced = code == ErrorCode::InvalidProducerEpoch;
         if is_fenced {
             self.session.epoch = Session::SPENT;
         }
         let may_be_stored = batch.attempts > 1;
-        // After an unclean election the leader lacks earlier batches. It would have recognised this one.
+        // After an unclean election the leader can lack earlier batches. Resending is safe, because the leader
+        // would have recognized this batch as a duplicate if it had stored it.
         if code == ErrorCode::OutOfOrderSequenceNumber || (is_fenced && !may_be_stored) {
             self.obstacle = Some(why);
             return self.put_back(batch, requests);
@@ -231,7 +239,8 @@ impl PartitionQueue {
         }
     }
 
-    /// Also ends the rest of the batch's last request, whose records must not overtake those that failed.
+    /// Completes the batch's records with `outcome`. Also skips the queued records of the batch's last request,
+    /// because they must not overtake the failed records.
     fn fail(&mut self, batch: &Batch, outcome: &Outcome, requests: &mut Requests) {
         for member in &batch.members {
             requests.conclude(*member, outcome.clone());
@@ -241,7 +250,8 @@ impl PartitionQueue {
         }
     }
 
-    /// Drops the records of requests that have ended, and the batch if nobody waits for it any more.
+    /// Drops the records of completed requests, and abandons the current batch if no open request is waiting
+    /// for it.
     pub(super) fn drop_ended(&mut self, requests: &Requests) {
         let is_open = |member: &Member| requests.is_open(member.request);
         self.waiting.retain(is_open);
@@ -252,7 +262,8 @@ impl PartitionQueue {
     }
 }
 
-/// What the caller is told, if the leader refuses with this code before it appends.
+/// Returns the error for the caller if `code` means that the leader rejected the batch before appending it.
+/// Returns `None` for any other code.
 fn refusal(code: ErrorCode, why: &str) -> Option<Problem> {
     match code {
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => Some(Problem::new(Code::TooLarge, why)),

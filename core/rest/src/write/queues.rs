@@ -1,7 +1,8 @@
-//! What the node's producer decides: which batches leave for which broker, and when a request is answered.
+//! The decision logic of the node's shared producer: which batches to send to which broker, and when each HTTP
+//! request is complete.
 //!
-//! It is not the client's `Accumulator`, which serves one program: there a batch that fails stops all partitions, and
-//! takes its neighbours with it. Here strangers share the batches.
+//! The client's `Accumulator` is not used here, because it serves a single application: there, a failed batch
+//! stops all partitions and fails neighbouring records too. Here, unrelated callers share the batches.
 
 use super::partition_queue::{Attempt, PartitionQueue, Reply, Session};
 use super::{NewRecord, Outcome};
@@ -12,75 +13,79 @@ use highwater_core::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often [`Queues::tick`] is due while requests are open. It is also the pause before another attempt.
+/// The interval at which the host must call [`ProduceQueues::tick`] while requests are open. It is also the
+/// retry backoff.
 pub const TICK: Duration = Duration::from_millis(50);
 
-/// The most memory of requests that wait for stalled partitions. Beyond it the oldest are answered early.
+/// The maximum total memory of the requests that wait for stalled partitions. Above this limit, the oldest
+/// requests fail before their deadline.
 pub const STALLED_BYTES_MAX: usize = 32 << 20;
 
-/// The time without a stored record after which a partition counts as stalled.
+/// A partition counts as stalled after it has stored no record for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// A shipment takes no further batch beyond this size.
+/// The size at which a Produce request is full, and no further batch is added.
 const SHIPMENT_BYTES_MAX: usize = 1 << 20;
 
-/// The most shipments under way on one link.
+/// The maximum number of in-flight Produce requests per connection.
 const SHIPMENTS_MAX: usize = 4;
 
-/// How often the sequences of deleted topics are dropped.
+/// The interval at which the producer sequences of deleted topics are dropped.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The records of one request, checked and with their partitions.
+/// The validated records of one HTTP request, each assigned to a partition.
 #[derive(Debug)]
 pub struct Submission {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// A topic that is made anew does not get records that were checked against the old one.
+    /// The topic's id. It ensures that a recreated topic does not receive records that were validated against
+    /// the deleted topic.
     pub topic_id: TopicId,
-    /// The topic's limit.
+    /// The topic's maximum batch size.
     pub batch_bytes_max: usize,
-    /// Whose time the topic stores.
+    /// Whether the topic stores the producer's timestamp or the leader's append time.
     pub timestamp_type: TimestampType,
-    /// What the request takes in memory.
+    /// The estimated memory that the request occupies.
     pub memory_bytes: usize,
-    /// At least one.
+    /// The records and their partitions. Must not be empty.
     pub records: Vec<(PartitionIndex, NewRecord)>,
 }
 
-/// What the metadata say of a partition.
+/// A partition's leader status according to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leadership {
-    /// This broker leads it.
+    /// This broker is the partition's leader.
     Led(BrokerId),
-    /// Nobody does.
+    /// The partition has no leader.
     Leaderless,
-    /// Its topic is deleted.
+    /// The partition's topic was deleted.
     Deleted,
 }
 
-/// Looks a partition up in the newest metadata.
+/// A callback that looks up a partition's leader in the latest metadata.
 pub type Leaders<'a> = &'a dyn Fn(TopicPartition) -> Leadership;
 
-/// One of two connections to a broker.
+/// Identifies one of the producer's two connections to a broker: one for first attempts and one for retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
-    /// Where to.
+    /// The destination broker.
     pub broker: BrokerId,
-    /// A connection answers in order, so a partition that waits for a follower must not share one with healthy partitions.
+    /// Whether this is the connection for retries. A connection responds in request order, so a partition that
+    /// is waiting for a follower must not share a connection with healthy partitions.
     pub is_for_retries: bool,
 }
 
-/// The batches of one Produce request.
+/// The batches to send in one Kafka Produce request.
 #[derive(Debug)]
 pub struct Shipment {
-    /// Where it goes.
+    /// The connection on which to send the request.
     pub link: Link,
-    /// Ordered by partition, and at most one for each.
+    /// The batches to send, ordered by partition, with at most one per partition.
     pub attempts: Vec<Attempt>,
     bytes: usize,
 }
 
-/// A record of a request.
+/// Identifies a record by its HTTP request and its index within that request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Member {
     pub(super) request: Token,
@@ -92,10 +97,11 @@ struct Request {
     submission: Submission,
     deadline: Instant,
     outcomes: Vec<Outcome>,
-    /// How many outcomes are not known yet.
+    /// The number of records that have no outcome yet.
     missing: usize,
 }
 
+/// The open HTTP requests, and the outcomes of completed requests that the host has not collected yet.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     open: SortedMap<Token, Request>,
@@ -111,7 +117,8 @@ impl Requests {
         Some(&self.open.get(&member.request)?.submission.records[member.index].1)
     }
 
-    /// Notes a record's outcome, once. The last one ends its request.
+    /// Sets a record's outcome, and completes the request if this was its last pending record. Must be called
+    /// only once per record.
     pub(super) fn conclude(&mut self, member: Member, outcome: Outcome) {
         let Some(request) = self.open.get_mut(&member.request) else { return };
         request.outcomes[member.index] = outcome;
@@ -123,30 +130,35 @@ impl Requests {
     }
 }
 
-/// The host calls [`submit`](Self::submit), [`settle`](Self::settle), [`tick`](Self::tick) and
-/// [`identify`](Self::identify) as things happen. Then it asks [`ship`](Self::ship), [`take_ended`](Self::take_ended) and
-/// [`wants_producer_id`](Self::wants_producer_id) what to do.
+/// The state of the producer that all HTTP produce requests of a node share.
+///
+/// The host reports events through [`submit`](Self::submit), [`handle_replies`](Self::handle_replies),
+/// [`tick`](Self::tick) and [`set_producer_id`](Self::set_producer_id). It then calls
+/// [`take_sendable`](Self::take_sendable), [`take_completed`](Self::take_completed) and
+/// [`needs_producer_id`](Self::needs_producer_id) to learn what to do.
 #[derive(Debug, Default)]
 pub struct Queues {
     requests: Requests,
-    /// The partitions that have records without an outcome.
+    /// The queues of the partitions that have records without an outcome.
     busy: SortedMap<TopicPartition, PartitionQueue>,
-    /// The others that have had a batch.
+    /// The producer sequences saved when a partition's queue became empty. The partition's next batch continues
+    /// from there.
     idle: SortedMap<TopicPartition, Session>,
-    /// The partitions that may send, in the order of their turns.
+    /// The partitions that may send a batch, in the order in which they will be served.
     ready: Vec<TopicPartition>,
     under_way: SortedMap<Link, usize>,
     producer_id: Option<ProducerId>,
-    /// Numbers requests and attempts.
+    /// The counter from which request tokens and attempt numbers are drawn.
     counter: u64,
     pruned: Instant,
 }
 
 impl Queues {
-    /// Takes a request. It ends at the first tick after `deadline` at the latest.
+    /// Enqueues the records of a request, and returns a token that identifies the request. The request
+    /// completes no later than the first tick after `deadline`.
     pub fn submit(&mut self, submission: Submission, now: Instant, deadline: Instant) -> Token {
         let missing = submission.records.len();
-        assert!(missing > 0, "a request without records would never end");
+        assert!(missing > 0, "a request without records would never complete");
         self.counter += 1;
         let request = Token(self.counter);
         for (index, (partition, _)) in submission.records.iter().enumerate() {
@@ -165,23 +177,24 @@ impl Queues {
         request
     }
 
-    /// Whether no request is open.
+    /// Returns whether there are no open requests.
     pub const fn is_empty(&self) -> bool {
         self.requests.open.is_empty()
     }
 
-    /// Whether the host is to get a new producer id.
+    /// Returns whether the host should request a new producer id.
     pub const fn wants_producer_id(&self) -> bool {
         self.producer_id.is_none() && !self.is_empty()
     }
 
-    /// Takes a new producer id.
+    /// Sets the newly allocated producer id, and schedules the partitions that were waiting for it.
     pub fn identify(&mut self, id: ProducerId) {
         self.producer_id = Some(id);
         self.wake();
     }
 
-    /// What is to be sent now. The host hands each shipment back to [`Self::settle`].
+    /// Returns the Produce requests to send now. The host must pass each of them back to
+    /// [`Self::handle_replies`].
     pub fn ship(&mut self, leaders: Leaders<'_>) -> Vec<Shipment> {
         let mut shipments: Vec<Shipment> = Vec::new();
         for partition in std::mem::take(&mut self.ready) {
@@ -223,7 +236,8 @@ impl Queues {
         shipments
     }
 
-    /// Takes a reply for each attempt of a shipment.
+    /// Handles the replies to a Produce request. `replies` must contain one reply per attempt, in the same
+    /// order.
     pub fn settle(&mut self, shipment: Shipment, replies: Vec<Reply>, now: Instant) {
         assert_eq!(shipment.attempts.len(), replies.len(), "each attempt has a reply");
         *self.under_way.entry(shipment.link).or_default() -= 1;
@@ -243,13 +257,14 @@ impl Queues {
         }
     }
 
-    /// Ends the requests that cannot wait any longer, follows new leaders, and lets failed batches leave again.
+    /// Fails the requests that cannot wait any longer, abandons attempts to former leaders, and schedules
+    /// failed batches for retry.
     pub fn tick(&mut self, now: Instant, leaders: Leaders<'_>) {
         let mut ending = SortedSet::new();
         let mut stalled = SortedSet::new();
         for (partition, queue) in &mut self.busy {
             let leadership = leaders(*partition);
-            // A leader that has frozen never answers.
+            // Stop waiting for a former leader, because a frozen broker would never respond.
             queue.sent.take_if(|(broker, _)| leadership != Leadership::Led(*broker));
             if leadership == Leadership::Deleted {
                 queue.obstacle = Some("the topic was deleted meanwhile".to_owned());
@@ -260,7 +275,7 @@ impl Queues {
         }
         let mut stalled_bytes = 0;
         for (token, request) in self.requests.open.iter().rev() {
-            // A single request may wait, however large it is.
+            // Cap the size, so that a single request may wait regardless of how large it is.
             let bytes = if stalled.contains(token) {
                 request.submission.memory_bytes.min(STALLED_BYTES_MAX)
             } else {
@@ -298,7 +313,8 @@ impl Queues {
         });
     }
 
-    /// Gives a turn to each partition that has none, and no attempt under way.
+    /// Adds each partition that has pending records and no in-flight attempt to `ready`, unless it is already
+    /// there.
     fn wake(&mut self) {
         let ready: SortedSet<_> = self.ready.iter().copied().collect();
         for (partition, queue) in &self.busy {
@@ -308,7 +324,7 @@ impl Queues {
         }
     }
 
-    /// The requests that have ended since the last call, with an outcome for each record.
+    /// Returns the requests that have completed since the last call, each with the outcomes of its records.
     pub fn take_ended(&mut self) -> Vec<(Token, Vec<Outcome>)> {
         std::mem::take(&mut self.requests.ended)
     }

@@ -1,4 +1,5 @@
-//! Reads a body's JSON in one pass. It builds no tree, which would take up to 50 times the body's memory.
+//! A single-pass JSON parser for produce request bodies. It builds no tree of values, which would need up to 50
+//! times the memory of the body.
 
 use crate::{Code, Problem};
 use bytes::{Bytes, BytesMut};
@@ -6,18 +7,19 @@ use highwater_schema::limits::DEPTH_MAX;
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// A place in a text, and the buffer that all values copied from it share.
+/// A cursor over a JSON text, with an output buffer that all values copied from the text share.
 pub(super) struct Reader<'a> {
     text: &'a str,
     at: usize,
-    /// For JSON that is valid, but not of the form that the route takes.
+    /// The error code for JSON that is well-formed, but does not have the structure that the route expects.
     wrong_form: Code,
     out: BytesMut,
-    /// While a value is copied: where the text begins that is not in `out` yet.
+    /// While a value is being copied: the position of the first byte of `text` that is not yet in `out`.
     copied: usize,
-    /// The field or item that has failed, such as `.records[3].value`. It grows outwards as the error returns.
+    /// The path of the field or item that failed, such as `.records[3].value`. Each enclosing level prepends
+    /// its segment as the error propagates.
     path: String,
-    /// How many headers have been read.
+    /// The number of record headers parsed so far.
     pub(super) headers: usize,
 }
 
@@ -34,7 +36,8 @@ impl<'a> Reader<'a> {
         Ok(Self { text, at: 0, wrong_form, out, copied: 0, path: String::new(), headers: 0 })
     }
 
-    /// Reads the whole text as one object. An error names the field, the line and the column.
+    /// Parses the entire text as one object, and calls `field` for each member. An error message contains the
+    /// field path, line and column.
     pub(super) fn document(mut self, field: &mut dyn FnMut(&mut Self, &str) -> Read) -> Read {
         let read = self.object(field).and_then(|()| match self.peek() {
             Some(_) => Err(self.expected("the end of the body")),
@@ -43,7 +46,7 @@ impl<'a> Reader<'a> {
         read.map_err(|problem| self.locate(problem))
     }
 
-    /// Checks that the whole text is JSON objects, one after the other, and counts them.
+    /// Checks that the entire text is a sequence of JSON objects, and returns their number.
     pub(super) fn sequence(mut self) -> Read<usize> {
         let mut count = 0;
         while let Some(first) = self.peek() {
@@ -69,7 +72,8 @@ impl<'a> Reader<'a> {
         Problem { message, ..problem }
     }
 
-    /// Calls `field` with each name, to read the value. It must refuse unknown names.
+    /// Parses an object, and calls `field` with each member's name. The callback must read the value, and must
+    /// reject unknown names.
     pub(super) fn object(&mut self, field: &mut dyn FnMut(&mut Self, &str) -> Read) -> Read {
         let mut names = Vec::new();
         let mut is_closed = self.open(b'{', b'}', "an object")?;
@@ -93,7 +97,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Calls `item` to read each item.
+    /// Parses an array, and calls `item` to read each element.
     pub(super) fn array(&mut self, item: &mut dyn FnMut(&mut Self) -> Read) -> Read {
         let mut is_closed = self.open(b'[', b']', "an array")?;
         let mut index = 0;
@@ -105,12 +109,13 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Passes the opening bracket, and says whether the closing one follows at once.
+    /// Consumes the opening bracket. Returns `true` if the closing bracket follows immediately, and then
+    /// consumes it too.
     fn open(&mut self, open: u8, close: u8, what: &str) -> Read<bool> {
         if self.take(open) { Ok(self.take(close)) } else { Err(self.other_value(what)) }
     }
 
-    /// Says whether the closing bracket came.
+    /// Consumes a comma or the closing bracket `close`. Returns `true` for the closing bracket.
     fn comma_or(&mut self, close: u8) -> Read<bool> {
         if self.take(b',') {
             return Ok(false);
@@ -122,12 +127,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes `null`, if it comes next.
+    /// Consumes `null` if it is the next token, and returns whether it was.
     pub(super) fn null(&mut self) -> bool {
         self.peek() == Some(b'n') && self.word("null")
     }
 
-    /// The text of a string.
+    /// Parses a JSON string, and returns its unescaped text.
     pub(super) fn string(&mut self) -> Read<Cow<'a, str>> {
         if !self.take(b'"') {
             return Err(self.other_value("a string"));
@@ -147,7 +152,7 @@ impl<'a> Reader<'a> {
         Ok(text)
     }
 
-    /// A number as it is written, or the text of a string.
+    /// Parses a number or a string, and returns the number's literal text or the string's contents.
     pub(super) fn number_or_string(&mut self, what: &str) -> Read<Cow<'a, str>> {
         match self.peek() {
             Some(b'"') => self.string(),
@@ -156,8 +161,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Any value, as Confluent stores it: without spaces, and with Jackson's escapes. So equal keys have equal bytes,
-    /// whichever library wrote them. Numbers keep every digit.
+    /// Parses any JSON value, and returns it in the form that Confluent's REST Proxy stores: without
+    /// whitespace, and with Jackson's escapes. Equal keys therefore have equal bytes, whichever library wrote
+    /// them. Numbers keep all their digits.
     pub(super) fn json(&mut self) -> Read<Bytes> {
         self.copied = self.at;
         self.copy_value(0)?;
@@ -204,7 +210,7 @@ impl<'a> Reader<'a> {
     }
 
     fn copy_string(&mut self) -> Read {
-        /// The first byte of the characters beyond U+FFFF, which Jackson writes as two escapes.
+        /// The lowest UTF-8 lead byte of the characters above U+FFFF, which Jackson writes as two escapes.
         const SUPPLEMENTARY: u8 = 0xF0;
         self.at += 1;
         loop {
@@ -225,7 +231,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Appends a UTF-16 code unit of a string.
+    /// Appends one UTF-16 code unit of a string to the output, escaped as Jackson does.
     fn put(&mut self, unit: u16) {
         // Writing to memory cannot fail.
         let _ = match char::from_u32(unit.into()) {
@@ -244,7 +250,8 @@ impl<'a> Reader<'a> {
         self.out.extend_from_slice(&self.text.as_bytes()[self.copied..self.at]);
     }
 
-    /// As [`Self::peek`], and leaves the space out of the copy.
+    /// Skips whitespace and returns the next byte, like [`Self::peek`], but also omits the whitespace from the
+    /// value being copied.
     fn drop_space(&mut self) -> Option<u8> {
         if self.byte().is_some_and(is_space) {
             self.flush();
@@ -254,7 +261,8 @@ impl<'a> Reader<'a> {
         self.byte()
     }
 
-    /// Passes the bytes of a string that stand for themselves and are less than `end`.
+    /// Consumes and returns string contents up to the next quote, backslash, control character, or byte with a
+    /// value of at least `byte_limit`.
     fn plain(&mut self, end: u8) -> &'a str {
         let rest = &self.text[self.at..];
         let special = rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..0x20) || byte >= end);
@@ -263,7 +271,8 @@ impl<'a> Reader<'a> {
         &rest[..length]
     }
 
-    /// Passes the closing quote, if it comes next.
+    /// Consumes a string's closing quote if it is next, and returns whether it was. Fails at an unescaped
+    /// control character or at the end of the text.
     fn ends_string(&mut self) -> Read<bool> {
         match self.byte() {
             Some(b'"') => {
@@ -278,7 +287,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The UTF-16 code unit that an escape stands for.
+    /// Parses an escape sequence, and returns the UTF-16 code unit that it represents.
     fn escape(&mut self) -> Read<u16> {
         self.at += 1;
         let unit = match self.byte() {
@@ -336,7 +345,7 @@ impl<'a> Reader<'a> {
         is_next
     }
 
-    /// Passes space, and then `byte` if it comes next.
+    /// Skips whitespace, then consumes `byte` if it is next. Returns whether it was.
     fn take(&mut self, byte: u8) -> bool {
         self.peek();
         self.pass(byte)
@@ -348,7 +357,7 @@ impl<'a> Reader<'a> {
         is_next
     }
 
-    /// Passes space, and tells what comes next.
+    /// Skips whitespace, and returns the next byte without consuming it.
     pub(super) fn peek(&mut self) -> Option<u8> {
         while self.byte().is_some_and(is_space) {
             self.at += 1;
@@ -360,12 +369,13 @@ impl<'a> Reader<'a> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    /// The JSON is not of the form that the route takes.
+    /// Returns the error for well-formed JSON that does not have the structure that the route expects.
     pub(super) fn invalid(&self, message: impl Into<String>) -> Problem {
         Problem::new(self.wrong_form, message)
     }
 
-    /// A misspelt `value` would otherwise store a tombstone.
+    /// Returns the error for an unknown field. Such fields are rejected because a misspelled `value` would
+    /// otherwise store a tombstone.
     pub(super) fn unknown_field(&self, known: &str) -> Problem {
         self.invalid(format!("unknown field; expected {known}"))
     }

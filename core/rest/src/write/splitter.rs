@@ -1,16 +1,19 @@
-//! Finds the records in a stream of version 3: JSON objects, one after the other, which arrive in pieces of any size.
+//! Splits the body of a version 3 produce request into records. The body is a sequence of JSON objects, and
+//! arrives in fragments of any size.
 //!
-//! It only counts braces. So a record that is invalid between its braces spoils no other.
+//! The splitter only matches braces, so a record with invalid contents does not affect the other records.
 
 use super::reader::{is_space, malformed};
 use crate::{Code, Problem};
 use bytes::{Buf, Bytes};
 
-/// What must come between records, for messages.
+/// The description of the token that must start each record, for error messages.
 pub(super) const RECORD: &str = "`{` (records follow each other without commas or an array around them)";
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
+/// The splitter's lexical state. A quote switches between `Structure` and `String`. A backslash in a string
+/// enters `Escape`, and the next byte returns to `String`.
 #[derive(Clone, Copy, Debug)]
 enum Within {
     Structure,
@@ -18,11 +21,11 @@ enum Within {
     Escape,
 }
 
-/// See the [module](self).
+/// Incrementally splits a streamed request body into JSON objects, one per record.
 #[derive(Debug)]
 pub struct Splitter {
     record_bytes_max: usize,
-    /// The bytes so far of a record that is not complete.
+    /// The bytes received so far of the current, incomplete record.
     partial: Vec<u8>,
     depth: usize,
     within: Within,
@@ -30,13 +33,13 @@ pub struct Splitter {
 }
 
 impl Splitter {
-    /// Takes the size limit for the JSON of one record.
+    /// Creates a splitter that limits the JSON of each record to `record_bytes_max`.
     pub const fn new(record_bytes_max: usize) -> Self {
         Self { record_bytes_max, partial: Vec::new(), depth: 0, within: Within::Structure, records: 0 }
     }
 
-    /// Takes bytes from `piece` until a record is complete, or else all of them. After an error nobody can tell where the
-    /// next record begins.
+    /// Consumes bytes from `fragment` until a record is complete, and returns that record. Returns `None` if
+    /// `fragment` ran out first. An error is fatal, because the start of the next record is then unknown.
     pub fn split(&mut self, piece: &mut Bytes) -> Result<Option<Vec<u8>>, Problem> {
         if self.depth == 0 {
             let is_between = |byte: &&u8| is_space(**byte) || BYTE_ORDER_MARK.contains(byte);
@@ -84,12 +87,12 @@ impl Splitter {
         Ok(None)
     }
 
-    /// The bytes so far of a record that is not complete.
+    /// Returns the number of buffered bytes of the current, incomplete record.
     pub const fn partial_bytes(&self) -> usize {
         self.partial.len()
     }
 
-    /// Checks that the body may end here.
+    /// Checks the end of the body. Fails if a record is incomplete, or if the body contained no record.
     pub fn finish(&self) -> Result<(), Problem> {
         if self.depth > 0 {
             return Err(self.broken("the body ends before its closing brace"));
@@ -101,7 +104,7 @@ impl Splitter {
         Ok(())
     }
 
-    /// The stream ends at the present record.
+    /// Returns the error that ends the stream at the current record.
     pub fn broken(&self, why: &str) -> Problem {
         malformed(&format!("record {}: {why}; nothing is stored from this record on", self.records + 1))
     }

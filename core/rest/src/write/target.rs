@@ -1,4 +1,5 @@
-//! What a topic demands of a record. A leader refuses whole batches, and only its own, so the entrance asks first.
+//! Validates records against a topic's limits, and assigns them to partitions. A leader rejects entire batches
+//! and sees only its own partitions, so the HTTP API validates each record before it enqueues any.
 
 use super::{Draft, NewRecord, Submission};
 use crate::{Code, Problem};
@@ -10,7 +11,7 @@ use highwater_core::metadata::Topic;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// A topic that takes records.
+/// A writable topic, with the rules that its records must satisfy.
 #[derive(Debug)]
 pub struct Target {
     topic: Arc<Topic>,
@@ -18,9 +19,9 @@ pub struct Target {
 }
 
 impl Target {
-    /// Fails if only a mirror writes to the topic.
+    /// Creates the target for a topic. Fails if the topic is a mirror, which only mirroring may write to.
     pub fn new(topic: Arc<Topic>, config: &TopicConfig) -> Result<Self, Problem> {
-        // Records wait for a promotion that is under way.
+        // If the mirror is already being promoted, accept the records; they wait until the promotion completes.
         if let Some(mirror) = config.mirror.as_ref().filter(|mirror| !mirror.is_opening) {
             let message = format!(
                 "Topic {} is a mirror of another cluster, and takes writes after `highwater mirror promote {}`.",
@@ -31,7 +32,7 @@ impl Target {
         Ok(Self { topic, rules: config.batch_rules(Timestamp::NONE) })
     }
 
-    /// Refuses what the leader would refuse.
+    /// Rejects a record that the partition's leader would reject, or that names a nonexistent partition.
     pub fn check(&self, Draft { partition, record }: &Draft, now: Timestamp) -> Result<(), Problem> {
         if let Some(partition) = partition {
             crate::topics::find_partition(&self.topic, *partition)?;
@@ -89,13 +90,14 @@ impl Target {
         self.rules.batch_bytes_max.min(self.rules.segment_bytes_max)
     }
 
-    /// Chooses one partition for all records of a request that have no key, so that they keep their order.
+    /// Chooses one partition for all keyless records of a request, so that they stay in order.
     pub fn choose(&self, partitioner: &mut Partitioner, bytes: usize) -> PartitionIndex {
         let is_led = |index| self.topic.partitions.get(&index).is_some_and(|state| state.leader.is_some());
         partitioner.partition(None, None, bytes, self.topic.partition_count(), is_led).unwrap_or_default()
     }
 
-    /// Gives each record its partition, as Java's producer does. Those without a key go to `chosen`.
+    /// Assigns each record to a partition, as the Java producer does. Records with neither a partition nor a
+    /// key go to `keyless_partition`.
     pub fn assign(&self, drafts: Vec<Draft>, chosen: PartitionIndex, memory_bytes: usize) -> Submission {
         let partitions = self.topic.partition_count().max(1);
         let assign = |Draft { partition, record }| {
@@ -113,7 +115,8 @@ impl Target {
     }
 }
 
-/// Whether records of about this size surely fit into a batch, with its header and with what a codec can add.
+/// Returns whether records of about `bytes` certainly fit into a batch, allowing for the batch header and for
+/// growth through compression.
 pub(super) const fn fits(bytes: usize, batch_bytes_max: usize) -> bool {
     bytes + bytes / 4 + 256 <= batch_bytes_max
 }

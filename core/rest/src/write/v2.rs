@@ -1,4 +1,4 @@
-//! The body and the answer of `POST /topics/T`.
+//! Parses the body of a version 2 produce request, `POST /topics/T`, and builds its response.
 
 use super::reader::Reader;
 use super::{Draft, Outcome, RECORDS_MAX, Stored, too_many_records};
@@ -11,19 +11,19 @@ use std::fmt::Write;
 
 const EXAMPLE: &str = r#"a body such as {"records": [{"key": ..., "value": ...}]}"#;
 
-/// About what the answer has for each record.
+/// The approximate size of each record's entry in the response.
 pub const OFFSET_BYTES: usize = 64;
 
-/// What a request asks for.
+/// The parsed body of a version 2 produce request.
 #[derive(Debug)]
 pub struct Request {
-    /// At least one.
+    /// The records to produce. Never empty.
     pub drafts: Vec<Draft>,
-    /// The schema of the keys and that of the values, if the body names them.
+    /// The key schema and the value schema, in that order, if the body specifies them.
     pub schemas: [Option<SchemaChoice>; 2],
 }
 
-/// The language of a format's schemas.
+/// Returns the schema type that an embedded format uses, or `None` if the format has no schema.
 pub const fn kind_of(format: Format) -> Option<Kind> {
     match format {
         Format::Binary | Format::Json => None,
@@ -33,7 +33,8 @@ pub const fn kind_of(format: Format) -> Option<Kind> {
     }
 }
 
-/// Reads a body. `partition` and `now` are for records that name none.
+/// Parses a request body. `partition` and `now` are the defaults for records that specify no partition or
+/// timestamp.
 pub fn parse(
     body: &[u8],
     format: Format,
@@ -97,13 +98,13 @@ fn draft(
     Ok(Draft { partition: partition.map(PartitionIndex), record })
 }
 
-/// Blames one record of the request.
+/// Prefixes the error's message with the index of the record that caused it.
 pub fn in_record(index: usize, problem: Problem) -> Problem {
     Problem { message: format!("records[{index}]: {}", problem.message), ..problem }
 }
 
-/// The status and the body of the answer. Tools read only the status, so it is 200 only if every record is stored, and a
-/// 4xx only if none is.
+/// Builds the HTTP status and body of the response. Many tools check only the status, so it is 200 only if
+/// every record was stored, and 4xx only if no record was stored.
 pub fn answer(outcomes: &[Outcome], schema_ids: [Option<i32>; 2]) -> (u16, String) {
     let problem = problem_of(outcomes);
     let mut out = String::with_capacity(OFFSET_BYTES * (outcomes.len() + 1));
@@ -125,7 +126,8 @@ pub fn answer(outcomes: &[Outcome], schema_ids: [Option<i32>; 2]) -> (u16, Strin
     (problem.map_or(200, |problem| problem.status), out)
 }
 
-/// The reason stands once, in the answer's message: repeated for each record, it would multiply the answer's size.
+/// Appends one record's entry to the response's `offsets` array. The reason for a failure appears only in the
+/// top-level message, because repeating it for each record would multiply the response size.
 fn write_offset(out: &mut String, outcome: &Outcome) {
     let (code, error) = match outcome {
         Outcome::Stored(Stored { partition, offset, .. }) => {

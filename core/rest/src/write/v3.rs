@@ -1,4 +1,5 @@
-//! A record of `POST /v3/clusters/ID/topics/T/records`, and its report.
+//! Parses the records of a version 3 produce request, `POST /v3/clusters/ID/topics/T/records`, and writes a
+//! delivery report for each.
 
 use super::reader::Reader;
 use super::{Draft, NewRecord, Stored};
@@ -10,40 +11,41 @@ use highwater_core::time::Timestamp;
 use highwater_schema::json::write_string;
 use std::fmt::Write;
 
-/// How a record looks, for messages.
+/// An example of a record, for error messages.
 pub const EXAMPLE: &str = r#"{"value": {"type": "JSON", "data": ...}}"#;
 
-/// About the length of a report.
+/// The approximate size of one record's delivery report.
 pub const REPORT_BYTES: usize = 200;
 
-/// One record.
+/// One parsed record of a version 3 produce request.
 #[derive(Debug)]
 pub struct Request {
-    /// What is to be stored.
+    /// The record to produce.
     pub draft: Draft,
-    /// Of its key and of its value.
+    /// The encodings of the key and the value, in that order.
     pub encodings: [Encoding; 2],
 }
 
-/// How a key or a value becomes bytes.
+/// The way in which a record's key or value is converted to bytes.
 #[derive(Debug)]
 pub enum Encoding {
-    /// The record has none.
+    /// The request contains no data for this key or value.
     Absent,
-    /// `BINARY`, `JSON` or `STRING`: the draft has its bytes.
+    /// The type is `BINARY`, `JSON` or `STRING`, and the draft already holds the final bytes.
     Plain(&'static str),
-    /// The draft has JSON, which this schema is to encode.
+    /// The draft holds JSON that still has to be encoded with the selected schema.
     Chosen(Box<SchemaChoice>),
-    /// This schema has encoded it.
+    /// The data were encoded with this schema.
     Used(UsedSchema),
 }
 
-/// Counts the records of a body that has arrived whole. One that is cut off or malformed fails here, before anything is written.
+/// Counts the records of a completely received body. A truncated or malformed body fails here, before any
+/// record is produced.
 pub fn count_records(body: &[u8]) -> Result<usize, Problem> {
     Reader::new(body, Code::BadRequest)?.sequence()
 }
 
-/// Reads one record. `now` is its time if it names none.
+/// Parses one record. `now` is the default for its timestamp.
 pub fn parse(text: &[u8], now: Timestamp) -> Result<Request, Problem> {
     let mut partition = None;
     let mut record = NewRecord { timestamp: now, ..NewRecord::default() };
@@ -66,7 +68,7 @@ pub fn parse(text: &[u8], now: Timestamp) -> Result<Request, Problem> {
     Ok(Request { draft: Draft { partition, record }, encodings: [key, value] })
 }
 
-/// Reads a key or a value into `data`.
+/// Parses a record's `key` or `value` object, stores its data in `data`, and returns its encoding.
 fn part(reader: &mut Reader<'_>, data: &mut Option<Bytes>) -> Result<Encoding, Problem> {
     if reader.null() {
         return Ok(Encoding::Absent);
@@ -115,7 +117,8 @@ fn part(reader: &mut Reader<'_>, data: &mut Option<Bytes>) -> Result<Encoding, P
     Ok(if needs_registry { Encoding::Chosen(Box::new(choice)) } else { Encoding::Absent })
 }
 
-/// The type may follow the data, so they were first read as JSON.
+/// Converts the `data` field of a schemaless key or value to bytes, according to the type `name`. The field was
+/// first parsed as JSON, because `type` may follow it.
 fn plain_bytes(name: &str, json: Bytes) -> Result<Option<Bytes>, Problem> {
     let read = match name {
         "BINARY" => Reader::new(&json, Code::BadRequest)?.base64(),
@@ -128,7 +131,8 @@ fn plain_bytes(name: &str, json: Bytes) -> Result<Option<Bytes>, Problem> {
     })
 }
 
-/// Data without a type take their subject's latest schema. If that cannot be used, the type was more likely forgotten.
+/// Adds a hint about the `type` field to the error if the request specified neither a type nor a schema. Such
+/// data use the subject's latest schema; if that schema is unusable, the caller probably forgot the type.
 pub fn suggest_type(choice: &SchemaChoice, mut problem: Problem) -> Problem {
     if *choice == SchemaChoice::default() && problem.status < 500 && !problem.is(Code::Conversion) {
         problem.message.push_str(" Data without a schema need the type JSON, STRING or BINARY.");
@@ -145,7 +149,8 @@ const fn type_of(kind: Kind) -> &'static str {
 }
 
 impl Request {
-    /// What the record's report says of its key and its value, for [`Reporter::add`].
+    /// Returns the `key` and `value` members of the record's delivery report, to be passed to
+    /// [`ReportWriter::add`].
     pub fn describe(&self) -> String {
         let mut out = String::new();
         let NewRecord { key, value, .. } = &self.draft.record;
@@ -166,17 +171,17 @@ impl Request {
     }
 }
 
-/// Writes the reports of one request, a line for each record.
+/// Writes the delivery reports of one request, as one line of JSON per record.
 #[derive(Debug)]
 pub struct Reporter {
-    /// How the report of each stored record begins.
+    /// The JSON prefix that the reports of all stored records share.
     opening: String,
     lines: String,
     status: Option<u16>,
 }
 
 impl Reporter {
-    /// For the records of one topic.
+    /// Creates a report writer for the records of one topic.
     pub fn new(cluster: &str, topic: &str) -> Self {
         let mut opening = r#"{"error_code":200,"cluster_id":"#.to_owned();
         write_string(&mut opening, cluster);
@@ -185,11 +190,11 @@ impl Reporter {
         Self { opening, lines: String::new(), status: None }
     }
 
-    /// Reports a record that is stored.
+    /// Appends the report of a stored record.
     pub fn add(&mut self, Stored { partition, offset, timestamp }: Stored, description: &str) {
         let _ = write!(self.lines, r#"{},"partition_id":{partition},"offset":{offset}"#, self.opening);
         if let Ok(time) = jiff::Timestamp::from_millisecond(timestamp.0) {
-            // As Java prints an instant.
+            // Format the timestamp as Java prints an `Instant`.
             let digits = if timestamp.0 % 1000 == 0 { 0 } else { 3 };
             let _ = write!(self.lines, r#","timestamp":"{time:.digits$}""#);
         }
@@ -199,7 +204,7 @@ impl Reporter {
         }
     }
 
-    /// Reports a record that is not, or why the stream ends.
+    /// Appends the report of a failed record, or of the error that ends the stream.
     pub fn add_failure(&mut self, problem: &Problem) {
         self.lines.extend([problem.json().as_str(), "\r\n"]);
         if matches!((self.status, problem.status), (None, _) | (Some(..500), 500..)) {
@@ -207,13 +212,13 @@ impl Reporter {
         }
     }
 
-    /// The status of an answer that has only the reports so far: a 5xx if any record is to be sent again, and a 4xx only if
-    /// none is stored.
+    /// Returns the HTTP status for a response with only the reports so far: 5xx if any record should be
+    /// retried, and 4xx only if no record was stored.
     pub fn status(&self) -> u16 {
         self.status.unwrap_or(200)
     }
 
-    /// The reports since the last call.
+    /// Removes and returns the reports written since the last call.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.lines).into_bytes()
     }

@@ -1,4 +1,5 @@
-//! One topic: the heads of its partitions, and its streams by key.
+//! The hub's state for one topic: the fetch position (head) of each partition, and the topic's streams, indexed
+//! by record key.
 
 use super::pages::{Origin, Page};
 use super::stream::Stream;
@@ -10,6 +11,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
 use std::sync::Arc;
 
+/// The hub's state for one topic: its partitions and its open streams.
 #[derive(Debug)]
 pub(super) struct Feed {
     pub(super) id: TopicId,
@@ -17,26 +19,29 @@ pub(super) struct Feed {
     pub(super) lane: usize,
     pub(super) partitions: Vec<Partition>,
     pub(super) streams: SortedMap<u64, Box<Stream>>,
-    /// The hashes of the followed keys, with their streams. `None` stands for all keys.
+    /// An index of the streams by key, as pairs of a key hash and a stream's serial number. A hash of `None`
+    /// marks a stream that receives all keys.
     followers: SortedSet<(Option<u32>, u64)>,
-    /// The partitions that stand still.
+    /// The partitions that are currently stalled.
     pub(super) waits: Vec<Wait>,
     pub(super) used_at: Instant,
 }
 
-/// What is known of a partition. All of it comes from the leader of the present epoch.
+/// The hub's state for one partition. All offsets come from the leader of the current epoch.
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) id: TopicPartition,
     pub(super) leadership: Leadership,
-    /// The next offset that the reader fetches. While it is unknown, every stream of the partition is pinned.
+    /// The next offset that the reader fetches. While it is unknown, every stream of the partition is pinned,
+    /// which means that it tracks its own position.
     pub(super) head: Option<Offset>,
     pub(super) log_start: Offset,
-    /// The log reaches at least this far.
+    /// An offset that the leader's log is known to have reached.
     pub(super) verified_end: Offset,
-    /// Where earlier epochs end in this leader's log, as far as streams have asked.
+    /// The end offsets of earlier leader epochs in the current leader's log. Contains only the epochs that
+    /// streams have queried.
     pub(super) epoch_ends: SortedMap<LeaderEpoch, Offset>,
-    /// The pinned streams that wait for the head to move.
+    /// The serial numbers of the pinned streams to wake when the head advances.
     pub(super) waiters: SortedSet<u64>,
     pub(super) retry_at: Instant,
     answered_at: Instant,
@@ -83,7 +88,8 @@ impl Feed {
             match self.partitions.get(index.0 as usize) {
                 Some(known) if known.leadership == *leadership => continue,
                 Some(_) => {
-                    // The new leader's log may differ, so nothing that was read counts any more.
+                    // The new leader's log may differ, so discard everything that was fetched from the old
+                    // leader.
                     self.forget(index, shared);
                     self.partition(index).leadership = *leadership;
                 }
@@ -107,7 +113,8 @@ impl Feed {
         self.wake_all(shared);
     }
 
-    /// Pins all streams where they are, and forgets the head and the pages. The caller wakes the streams.
+    /// Discards a partition's head and cached pages, and pins every stream at its current position. The caller
+    /// must wake the streams.
     fn forget(&mut self, index: PartitionIndex, shared: &mut Shared) {
         let partition = self.partition(index);
         let head = partition.head_place();
@@ -129,14 +136,15 @@ impl Feed {
         }
     }
 
-    /// Moves the head past a page, after pinning the streams that may want a record of it.
+    /// Caches a newly fetched page and advances the head past it. Streams whose keys may occur in the page are
+    /// first pinned at the page's start.
     pub(super) fn append(&mut self, index: PartitionIndex, page: Page, shared: &mut Shared) {
         let partition = &mut self.partitions[index.0 as usize];
         if partition.head != Some(page.start) || page.end <= page.start {
             return;
         }
         let place = Place::At(page.start, partition.leadership.epoch);
-        // A key with many records and many streams must not cost their product.
+        // Visit each key hash only once, so that the cost for a key is not its records times its streams.
         let mut served = SortedSet::new();
         for hash in page.hashes.iter().copied().map(Some).chain([None]) {
             let mut followers = self.followers.range((hash, 0)..=(hash, u64::MAX)).peekable();
@@ -186,7 +194,7 @@ impl Partition {
         Source { topic: topic.clone(), partition: self.id, epoch: self.leadership.epoch }
     }
 
-    /// Where the streams stand that are not pinned.
+    /// Returns the head as a stream position. Every stream that is not pinned is at this position.
     pub(super) fn head_place(&self) -> Option<Place> {
         self.head.map(|head| Place::At(head, self.leadership.epoch))
     }

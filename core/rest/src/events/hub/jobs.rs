@@ -1,7 +1,9 @@
-//! What streams that are behind ask of leaders. A few workers for each leader serve them all.
+//! Schedules the requests that lagging streams need to send to partition leaders. A few worker tasks per leader
+//! serve all streams.
 //!
-//! A stream queues only its name. What it needs is decided when its turn comes, and often another stream's answer has brought
-//! that already. So thousands of streams that resume together cost a few fetches.
+//! A stream enqueues only its id and partition. The request is determined when a worker dequeues that entry,
+//! and by then the response for another stream has often made it unnecessary. Thousands of streams that resume
+//! together therefore cause only a few fetches.
 
 use super::feed::Partition;
 use super::pages::{Origin, Page};
@@ -17,15 +19,16 @@ use std::sync::Arc;
 
 const WORKERS_MAX: usize = 4;
 
-/// Names a queue of jobs, which has its own workers.
+/// Identifies a job queue. Each queue has its own worker tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueId {
     pub leader: BrokerId,
-    /// Replays may wait for an object store. Streams that resume, or have a new leader, must not wait behind them.
+    /// Whether the queue serves streams that replay old records. Replays may wait for an object store, and must
+    /// not delay streams that are resuming or following a leader change.
     pub is_for_replays: bool,
 }
 
-/// One request to a leader.
+/// A request that a worker sends to a partition leader on behalf of a lagging stream.
 #[derive(Debug)]
 pub struct Job {
     pub source: Source,
@@ -33,25 +36,27 @@ pub struct Job {
     stream: StreamId,
 }
 
-/// What a job asks.
+/// The information that a [`LeaderJob`] requests from a partition leader.
 #[derive(Clone, Copy, Debug)]
 pub enum Question {
-    /// The records from this offset on.
+    /// Fetches the records starting at this offset.
     Records(Offset),
-    /// The offset of a timestamp, or `head` if no record is that young; then `back` offsets earlier, within the log.
+    /// Looks up the offset for `time`, or uses `head` if all records are older. The result is then moved `back`
+    /// offsets earlier, but not before the log start offset.
     Offset { time: Timestamp, head: Offset, back: i32 },
-    /// Where this epoch ends in the leader's log.
+    /// Looks up the end offset of this leader epoch in the leader's log.
     EpochEnd(LeaderEpoch),
-    /// Whether this leader can have served this place. If so, the answer is the end of its log. If not, the cluster was
-    /// restored from a copy and uses epochs a second time: the answer is where the present epoch begins.
+    /// Checks whether the current leader can have served this offset and epoch. If so, the reply is its log end
+    /// offset. If not, the cluster was restored from a copy and is reusing epochs, and the reply is the start
+    /// offset of the current epoch.
     Verify(Offset, LeaderEpoch),
 }
 
-/// What a leader has answered.
+/// A partition leader's reply to a [`LeaderQuery`].
 #[derive(Debug)]
 pub enum Answer {
     Page(Page),
-    /// The offset that was asked for, or −1 for none. For records that are out of range, it is the start of the log.
+    /// The requested offset, or −1 if there is none. If a fetch was out of range, this is the log start offset.
     Offset(Offset),
     Failed(ErrorCode),
 }
@@ -63,7 +68,7 @@ type Ticket = (StreamId, PartitionIndex);
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The clients that have tickets, in the order of their turns.
+    /// The clients that have queued jobs, in the order in which workers will serve them.
     turns: VecDeque<Arc<str>>,
     tickets: SortedMap<Arc<str>, VecDeque<Ticket>>,
     workers: usize,
@@ -90,14 +95,14 @@ impl Queues {
         Some(Effect::StartWorker(id))
     }
 
-    /// A worker that gets no ticket has ended.
+    /// Dequeues the next job, rotating between clients. On `None`, the calling worker is counted as exited.
     fn pop(&mut self, id: QueueId) -> Option<Ticket> {
         let queue = self.0.get_mut(&id)?;
         let Some(client) = queue.turns.pop_front() else {
             queue.workers -= 1;
             return None;
         };
-        let tickets = queue.tickets.get_mut(&client).expect("only clients with tickets have a turn");
+        let tickets = queue.tickets.get_mut(&client).expect("every client in the rotation has queued jobs");
         let ticket = tickets.pop_front();
         if tickets.is_empty() {
             queue.tickets.remove(&client);
@@ -108,9 +113,9 @@ impl Queues {
     }
 }
 
-/// What workers call.
+/// Methods that worker tasks call.
 impl Hub {
-    /// The next job for a worker of this queue. `None` ends the worker.
+    /// Returns the next job for a worker of `queue`. `None` means that the worker must exit.
     pub fn next_job(&mut self, queue: QueueId) -> Option<Job> {
         loop {
             let (id, index) = self.shared.queues.pop(queue)?;
@@ -142,7 +147,7 @@ impl Hub {
                 if let Some(stream) = stream.as_mut().filter(|it| it.subscription.pays_for_search) {
                     stream.fetched_bytes += page.buffer_bytes;
                 }
-                // What lies beyond the head is the reader's to bring.
+                // Drop the records beyond the head, because only the reader may advance the head.
                 page.truncate(partition.head.unwrap_or(page.start));
                 self.shared.pages.insert(partition.id, page, Origin::Backlog, self.shared.now);
             }
@@ -151,7 +156,7 @@ impl Hub {
             }
             (Question::Records(_), Answer::Offset(_)) => failure = Some(ErrorCode::OffsetOutOfRange),
             (Question::EpochEnd(epoch), Answer::Offset(end)) => {
-                // A log that knows nothing of the epoch gives no reason to go back.
+                // If the leader does not know the epoch, there is no evidence of truncation.
                 partition.epoch_ends.insert(epoch, if end < Offset::ZERO { Offset(i64::MAX) } else { end });
             }
             (Question::Offset { .. } | Question::Verify(..), Answer::Offset(found)) => {
@@ -172,7 +177,8 @@ impl Hub {
     }
 }
 
-/// Takes an answer about one stream's place, unless the stream has left that place.
+/// Applies the result of an offset lookup or verification to a stream's position, unless the stream has moved
+/// in the meantime.
 fn settle_place(stream: &mut Stream, partition: &Partition, question: Question, found: Offset) {
     let index = partition.id.partition;
     match (question, stream.pinned.get(&index).copied()) {

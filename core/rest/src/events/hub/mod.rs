@@ -1,4 +1,6 @@
-//! All streams of a node, as a polled object: the host calls it under one lock, and carries out its [`Effect`]s.
+//! Multiplexes all event streams of a node onto shared fetches. The host calls the [`StreamHub`] under one
+//! lock, and executes the resulting [`HubEffect`]s. *Readers* are host tasks that fetch new records, *workers*
+//! are host tasks that fetch older records, and both put them into a shared cache of record *pages*.
 //!
 //! ```text
 //!  readers ── new records ──▶ ┌───────┐
@@ -7,9 +9,14 @@
 //!     ▲───────────────────── jobs, if a page is missing ────┘
 //! ```
 //!
-//! A stream has no queue of records, so a slow one costs nothing and delays nobody. It stands at the head of each partition and
-//! moves with it, until a record with its key arrives. That *pins* it: it gets a place of its own, and reads from there to the head.
-//! A stream that resumes, or whose partition gets a new leader, is pinned in the same way.
+//! A stream has no record queue of its own, so a slow stream uses no extra memory and delays no other stream.
+//! The *head* of a partition is the next offset that its reader fetches. In each partition, a stream is in one
+//! of two states:
+//!
+//! - *At the head*: the stream's position advances with the head. The stream becomes pinned when a record with
+//!   one of its keys arrives, or when the partition gets a new leader.
+//! - *Pinned*: the stream has its own position, and reads from there until it is at the head again. A stream
+//!   that resumes from an earlier position starts in this state.
 
 mod feed;
 mod jobs;
@@ -33,37 +40,38 @@ use pages::Pages;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Topics are spread over this many readers for each leader. That bounds the connections, and keeps most topics apart.
+/// The number of reader tasks per leader across which topics are spread. This bounds the number of connections,
+/// while most topics still get a reader of their own.
 const LANES: usize = 16;
 
-/// How long a topic is still read after its last stream, whose client may be reconnecting.
+/// How long the hub keeps fetching a topic after its last stream has closed, in case the client reconnects.
 const LINGER: Duration = Duration::from_secs(3);
 
-/// The pause before a leader that has refused is asked again.
+/// The delay before a failed request to a leader is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Names a stream within its node.
+/// Identifies an event stream within its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId {
     pub serial: u64,
     pub topic: TopicId,
 }
 
-/// Names a task that waits for new records at one leader.
+/// Identifies a reader: a host task that fetches new records from one leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReaderId {
     pub leader: BrokerId,
     lane: usize,
 }
 
-/// Who leads a partition, by the node's metadata.
+/// The leader and leader epoch of a partition, according to the local metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     pub leader: Option<BrokerId>,
     pub epoch: LeaderEpoch,
 }
 
-/// A partition as a request names it. The leader must check the epoch.
+/// The partition and leader epoch to put into a request to the leader. The leader must validate the epoch.
 #[derive(Clone, Debug)]
 pub struct Source {
     pub topic: Arc<str>,
@@ -71,18 +79,21 @@ pub struct Source {
     pub epoch: LeaderEpoch,
 }
 
-/// What the host has to do.
+/// An action that the [`StreamHub`] requests from its host.
 #[derive(Clone, Copy, Debug)]
 pub enum Effect {
-    /// Have the stream with this serial number call [`Hub::next_step`].
+    /// Wake the stream with this serial number, so that it calls [`StreamHub::next_step`].
     Wake(u64),
-    /// Call [`Hub::assignment`] and fetch, until there is none.
+    /// Start a reader task, which fetches the partitions from [`StreamHub::assignment`] until that method
+    /// returns `None`.
     StartReader(ReaderId),
-    /// Call [`Hub::next_job`] and answer it, until there is none.
+    /// Start a worker task, which executes the jobs from [`StreamHub::next_job`] until that method returns
+    /// `None`.
     StartWorker(QueueId),
 }
 
-/// See the [module](self).
+/// Tracks all event streams of a node, and decides what to fetch and what each stream sends next. See the
+/// [module documentation](self).
 #[derive(Debug)]
 pub struct Hub {
     feeds: SortedMap<TopicId, Feed>,
@@ -91,18 +102,19 @@ pub struct Hub {
     serial: u64,
 }
 
-/// What the topics have in common.
+/// The hub state that all topics share: the page cache, the job queues, the pending effects and the current
+/// time.
 #[derive(Debug)]
 struct Shared {
     pages: Pages,
     queues: Queues,
     effects: Vec<Effect>,
     now: Instant,
-    /// When the node was last out of contact with its cluster.
+    /// The last time at which the node was disconnected from its cluster.
     cut_off_at: Instant,
 }
 
-/// Time, effects and metadata.
+/// Methods for time, effects and metadata updates.
 impl Hub {
     pub fn new(limits: MemoryLimits) -> Self {
         let pages = Pages::new(limits);
@@ -116,12 +128,12 @@ impl Hub {
         Self { feeds: SortedMap::new(), readers: SortedSet::new(), shared, serial: 0 }
     }
 
-    /// Sets the time for the calls that follow.
+    /// Sets the current time for subsequent calls.
     pub const fn set_time(&mut self, now: Instant) {
         self.shared.now = now;
     }
 
-    /// The node's metadata may be out of date at this time.
+    /// Records that the node is currently disconnected from its cluster, so its metadata may be stale.
     pub const fn note_cut_off(&mut self) {
         self.shared.cut_off_at = self.shared.now;
     }
@@ -130,12 +142,12 @@ impl Hub {
         std::mem::take(&mut self.shared.effects)
     }
 
-    /// The topics that are read.
+    /// Returns the topics that the hub is fetching.
     pub fn topics(&self) -> Vec<TopicId> {
         self.feeds.keys().copied().collect()
     }
 
-    /// Begins to read a topic, or takes newer metadata of it.
+    /// Starts fetching a topic, or applies newer leader metadata to a topic that is already being fetched.
     pub fn update_topic(&mut self, id: TopicId, name: &Arc<str>, partitions: &[Leadership]) {
         if !self.feeds.contains_key(&id) {
             let load = |lane: &usize| self.feeds.values().filter(|feed| feed.lane == *lane).count();
@@ -152,7 +164,7 @@ impl Hub {
         }
     }
 
-    /// Stops reading a topic, and ends its streams.
+    /// Stops fetching a topic and ends its streams.
     pub fn remove_topic(&mut self, id: TopicId) {
         let Some(feed) = self.feeds.remove(&id) else { return };
         feed.wake_all(&mut self.shared);
@@ -161,7 +173,8 @@ impl Hub {
         }
     }
 
-    /// Frees what has grown old, and notices partitions that stand still. Call it several times a second.
+    /// Evicts old pages, removes unused topics and detects stalled partitions. The host must call this several
+    /// times per second.
     pub fn tick(&mut self) {
         let now = self.shared.now;
         self.shared.pages.evict(now);
@@ -178,9 +191,10 @@ impl Hub {
     }
 }
 
-/// What streams call.
+/// Methods that the streams' tasks call.
 impl Hub {
-    /// Adds a stream to a topic that is read. Partitions that the cursor lacks are new, and read from offset 0.
+    /// Opens a stream on a topic that the hub is already fetching. Partitions that `cursor` lacks are treated
+    /// as new, and are read from offset 0.
     pub fn open(
         &mut self,
         topic: TopicId,
@@ -201,7 +215,8 @@ impl Hub {
         }
     }
 
-    /// What a stream sends next, with records of about `bytes_max`. The stream moves past them. An error ends it.
+    /// Returns the stream's next action, with at most about `bytes_max` of records, and advances the stream
+    /// past those records. An error ends the stream.
     pub fn next_step(&mut self, id: StreamId, bytes_max: usize) -> Result<Step, Problem> {
         let feed = self.feeds.get_mut(&id.topic).ok_or_else(deleted)?;
         let stream = feed.streams.get_mut(&id.serial).ok_or_else(deleted)?;
@@ -209,7 +224,7 @@ impl Hub {
         Ok(stream.next_step(&mut feed.partitions, &mut self.shared, bytes_max))
     }
 
-    /// Goes back to records that the stream has taken, but could not send.
+    /// Moves a stream back to `position`, so that it rereads records that it could not send.
     pub fn rewind(&mut self, id: StreamId, partition: PartitionIndex, place: Place) {
         if let Some(stream) = self.feeds.get_mut(&id.topic).and_then(|feed| feed.streams.get_mut(&id.serial))
         {
@@ -217,24 +232,26 @@ impl Hub {
         }
     }
 
-    /// What was fetched to search it for a stream's keys, since the last call. That counts towards the user's quota.
+    /// Returns and resets the number of bytes that were fetched to search for a stream's keys. These bytes
+    /// count against the user's quota.
     pub fn take_searched_bytes(&mut self, id: StreamId) -> usize {
         let stream = self.feeds.get_mut(&id.topic).and_then(|feed| feed.streams.get_mut(&id.serial));
         stream.map_or(0, |stream| std::mem::take(&mut stream.searched_bytes))
     }
 
-    /// How far a partition has been read.
+    /// Returns the partition's head, which is the next position that its reader fetches, or `None` if it is not
+    /// known yet.
     pub fn head(&self, topic: TopicId, partition: PartitionIndex) -> Option<Place> {
         self.feeds.get(&topic)?.partitions.get(partition.0 as usize)?.head_place()
     }
 
-    /// Where a stream stands.
+    /// Returns a stream's current position in all its partitions, or `None` if the stream does not exist.
     pub fn cursor(&self, id: StreamId) -> Option<Cursor> {
         let feed = self.feeds.get(&id.topic)?;
         Some(feed.streams.get(&id.serial)?.cursor(&feed.partitions))
     }
 
-    /// What a stream has been waiting for long enough to tell its client.
+    /// Returns a stall that has blocked the stream for long enough to be reported to its client, if any.
     pub fn wait(&self, id: StreamId) -> Option<Wait> {
         let feed = self.feeds.get(&id.topic)?;
         let stream = feed.streams.get(&id.serial)?;
@@ -243,9 +260,10 @@ impl Hub {
     }
 }
 
-/// What readers call. An answer from an earlier leader epoch is ignored.
+/// Methods that reader tasks call. Results from an earlier leader epoch are ignored.
 impl Hub {
-    /// The partitions to fetch now, each from its head. One without a head needs [`Hub::found_head`]. `None` ends the reader.
+    /// Returns the partitions that a reader should fetch now, each with its head offset. If a head is unknown,
+    /// the reader must look it up and call [`StreamHub::init_head`]. `None` means that the reader must exit.
     pub fn assignment(&mut self, reader: ReaderId) -> Option<Vec<(Source, Option<Offset>)>> {
         let mut assignment = None;
         for feed in self.feeds.values().filter(|feed| feed.lane == reader.lane) {
@@ -262,14 +280,15 @@ impl Hub {
         assignment
     }
 
-    /// Reading begins at the last stable offset.
+    /// Sets a partition's initial head, from which fetching starts. The reader passes the last stable offset.
     pub fn found_head(&mut self, source: &Source, head: Offset) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
             feed.found_head(source.partition.partition, head, &mut self.shared);
         }
     }
 
-    /// A fetch from the head has brought this page, which may be empty. `is_held` if an open transaction hides later records.
+    /// Handles a successful fetch from a partition's head. `page` may be empty. `is_blocked_by_transaction` is
+    /// `true` if an open transaction hides later records.
     pub fn fetched(&mut self, source: &Source, page: Page, log_start: Offset, is_held: bool) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
             let index = source.partition.partition;
@@ -279,14 +298,15 @@ impl Hub {
         }
     }
 
-    /// The leader has refused, or cannot be reached.
+    /// Delays the next fetch of a partition whose leader returned an error or is unreachable.
     pub fn refused(&mut self, source: &Source) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
             feed.partition(source.partition.partition).retry_at = self.shared.now + RETRY_PAUSE;
         }
     }
 
-    /// The records at the head are deleted or damaged. The reader starts again at the end, and each stream finds its own gap.
+    /// Handles deleted or corrupt records at a partition's head. The reader restarts at the end of the log, and
+    /// each stream discovers its own gap.
     pub fn lost_head(&mut self, source: &Source) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
             feed.restart(source.partition.partition, &mut self.shared);
@@ -295,6 +315,8 @@ impl Hub {
     }
 }
 
+/// Returns the feed of the source's topic, unless the topic was removed or the source's leader epoch is no
+/// longer current.
 fn current_feed<'a>(feeds: &'a mut SortedMap<TopicId, Feed>, source: &Source) -> Option<&'a mut Feed> {
     let feed = feeds.get_mut(&source.partition.topic_id)?;
     let partition = feed.partitions.get(source.partition.partition.0 as usize)?;

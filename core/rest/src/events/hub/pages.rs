@@ -1,4 +1,5 @@
-//! Decoded stretches of partitions, which all streams of a node share. This is a cache: a page that is gone is fetched again.
+//! A cache of decoded record ranges (pages) that all streams of a node share. An evicted page is fetched again
+//! when needed.
 
 use crate::key;
 use highwater_core::batch::{Record, crc32c};
@@ -8,30 +9,34 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// A stream that keeps up reads a live page at once.
+/// How long a page that was fetched at a partition's head stays cached. This can be short, because streams that
+/// are caught up read it immediately.
 const LIVE_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// The streams of a node that died arrive within seconds, and need the same pages.
+/// How long a page that was fetched for a lagging stream stays cached. The streams of a failed node reconnect
+/// within seconds, and need the same pages.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// A live page grows for this time, or to this size. Otherwise each record could have its own.
+/// New records are appended to the latest live page until it reaches this age or `GROWTH_BYTES`. Otherwise each
+/// record could end up in its own page.
 const GROWTH_TIME: Duration = Duration::from_millis(250);
 const GROWTH_BYTES: usize = 64 << 10;
 
-/// How much memory pages may take. With two limits, streams that are behind cannot displace the records of the others.
+/// The memory limits of the page cache. Live and backlog pages have separate limits, so lagging streams cannot
+/// evict the records of streams that are caught up.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryLimits {
     pub live_bytes: usize,
     pub backlog_bytes: usize,
 }
 
-/// All committed records from one offset up to another.
+/// All committed records of one partition in the offset range `start..end`.
 #[derive(Debug)]
 pub struct Page {
     pub(super) start: Offset,
     pub(super) end: Offset,
     pub(super) records: Vec<Record>,
-    /// For each record, the [`hash`] of its key's name.
+    /// The [`hash`] of each record's key name, in the same order as `records`.
     pub(super) hashes: Vec<u32>,
     pub(super) is_damaged: bool,
     pub(super) buffer_bytes: usize,
@@ -39,7 +44,8 @@ pub struct Page {
 }
 
 impl Page {
-    /// The records may be slices of a buffer of `buffer_bytes`.
+    /// Creates a page for the offsets `start..end`. `buffer_bytes` is the size of the buffer that the records
+    /// may be slices of, and counts towards the page's memory.
     pub fn new(start: Offset, end: Offset, mut records: Vec<Record>, buffer_bytes: usize) -> Self {
         records.shrink_to_fit();
         let hashes =
@@ -48,12 +54,12 @@ impl Page {
         Self { start, end, records, hashes, is_damaged: false, buffer_bytes, bytes }
     }
 
-    /// Offsets that no replica can read.
+    /// Creates an empty page that marks the offsets `start..end` as unreadable on every replica.
     pub fn damaged(start: Offset, end: Offset) -> Self {
         Self { is_damaged: true, ..Self::new(start, end, Vec::new(), 0) }
     }
 
-    /// The index of the first record at `offset` or later.
+    /// Returns the index of the first record at or after `offset`.
     pub(super) fn index_of(&self, offset: Offset) -> usize {
         self.records.partition_point(|record| record.offset < offset)
     }
@@ -66,12 +72,14 @@ impl Page {
     }
 }
 
-/// Only narrows the search: names are compared before a record goes out.
+/// Hashes a key name. The hash only narrows the search: the names themselves are compared before a record is
+/// sent.
 pub(super) fn hash(name: &[u8]) -> u32 {
     crc32c(name)
 }
 
-/// Who has fetched a page.
+/// Whether a page was fetched at the partition's head by a reader (live), or for a lagging stream by a worker
+/// (backlog).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     Live,
@@ -80,11 +88,14 @@ pub(super) enum Origin {
 
 type PageKey = (TopicPartition, Offset);
 
-/// No page contains another. So if any page has an offset, the last one that starts at or before it does.
+/// The cache of record pages, ordered by partition and start offset.
+///
+/// Invariant: no page's range contains another page's range. So if any page contains an offset, the last page
+/// that starts at or before that offset does.
 #[derive(Debug)]
 pub(super) struct Pages {
     pages: SortedMap<PageKey, Cached>,
-    /// By [`Origin`].
+    /// The memory accounting and eviction order of live and backlog pages, indexed by [`PageOrigin`].
     pools: [Pool; 2],
     serial: u64,
 }
@@ -139,7 +150,7 @@ impl Pages {
         self.evict(now);
     }
 
-    /// The live page that ends at `end`, if it may still grow.
+    /// Returns the live page that ends at `end`, if it is still new and small enough to be extended.
     fn growing(&mut self, partition: TopicPartition, end: Offset, now: Instant) -> Option<&mut Page> {
         let start = self.find(partition, end.plus(-1))?.start;
         let Cached { page, origin, added } = self.pages.get_mut(&(partition, start))?;
@@ -166,7 +177,7 @@ impl Pages {
     }
 
     fn remove(&mut self, key: PageKey) {
-        let cached = self.pages.remove(&key).expect("the pools name only pages that are there");
+        let cached = self.pages.remove(&key).expect("the pools refer only to cached pages");
         let pool = &mut self.pools[cached.origin as usize];
         pool.by_age.remove(&cached.added);
         pool.bytes -= cached.page.bytes;
@@ -176,7 +187,8 @@ impl Pages {
 impl Pool {
     fn next_to_go(&self, now: Instant) -> Option<PageKey> {
         let ((added_at, _), oldest) = self.by_age.first_key_value()?;
-        // A record above the limit must still get through.
+        // Never evict the only page for its size, so that a record larger than the limit can still be
+        // delivered.
         let is_full = self.bytes > self.bytes_max && self.by_age.len() > 1;
         (is_full || now.since(*added_at) > self.age_max).then_some(*oldest)
     }

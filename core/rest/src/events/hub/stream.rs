@@ -1,4 +1,5 @@
-//! One stream's way from its places to the heads of its partitions.
+//! The state of one event stream, and the logic that advances it from its own positions to the heads of its
+//! partitions. The parent module describes the states *pinned* and *at the head*.
 
 use super::feed::Partition;
 use super::jobs::{Question, QueueId};
@@ -15,65 +16,75 @@ use highwater_core::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One step looks at no more records than this, since it holds the lock of all streams.
+/// The maximum number of records that one step scans. A step holds the lock that all streams share.
 const SCANNED_MAX: usize = 16_384;
 
-/// A node that is in contact with its cluster hears of an election within this time.
+/// The maximum time that a node connected to its cluster needs to learn of a leader election.
 const ELECTION_NEWS_MAX: Duration = Duration::from_secs(4);
 
-/// About what a partition adds to each event's id.
+/// The approximate number of bytes that each partition adds to an event id.
 const ID_BYTES: usize = 6;
 
-/// What a stream reads, and for whom.
+/// The parameters of an event stream: its key filter, its partitions, and its client.
 #[derive(Debug)]
 pub struct Subscription {
-    /// The [names](key::name) of the keys, or none for all records. Keys are sought in every selected partition, because
-    /// clients hash them in different ways.
+    /// The [names](key::name) of the keys to deliver. An empty list selects all records. Every selected
+    /// partition is searched, because producers hash keys to partitions in different ways.
     pub keys: Vec<Vec<u8>>,
     pub selection: Selection,
-    /// Clients take turns at the workers.
+    /// Identifies the client for fair scheduling: workers serve the jobs of different clients in round-robin
+    /// order.
     pub client: Arc<str>,
-    /// It began in the past or was sent back, and has not caught up yet.
+    /// Whether the stream is replaying old records: it started in the past or was moved back, and has not
+    /// caught up yet.
     pub is_replay: bool,
-    /// Until it has caught up, the records of other keys count towards the quota, too.
+    /// Whether fetched records of other keys also count against the client's quota. Cleared once the stream has
+    /// caught up.
     pub pays_for_search: bool,
 }
 
-/// What a stream does next.
+/// The next action for the task that serves an event stream.
 #[derive(Debug)]
 pub enum Step {
-    /// Send these. The id of each is the cursor, [advanced](Cursor::advance) past that record.
+    /// Send these records. The event id of each record is `cursor`, [advanced](Cursor::advance) past that
+    /// record.
     Records { partition: PartitionIndex, records: Vec<Record>, cursor: Cursor },
-    /// Send this, with the id of [`Hub::cursor`](super::Hub::cursor).
+    /// Send this gap event, with the event id for [`Hub::cursor`](super::Hub::cursor).
     Gap(Gap),
-    /// Only other keys were found. Let others run, and ask again.
+    /// The scanned records all had other keys. Yield to other tasks, then request the next step.
     Scanned,
-    /// Wait to be woken, or ask again soon: only then is a failed job repeated, or a new wait told of.
+    /// The stream cannot progress now. Request the next step when woken or after a short delay, because only a
+    /// new step retries a failed job or lets a new stall be reported.
     Blocked,
-    /// It is behind, and will be woken when it can go on.
+    /// The stream is lagging, and the hub will wake it when it can continue.
     Waiting,
-    /// Wait to be woken.
+    /// The stream has read all available records, and the hub will wake it when more arrive.
     CaughtUp,
 }
 
+/// The hub's state for one event stream.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) id: StreamId,
     pub(super) subscription: Subscription,
-    /// Of the keys, sorted.
+    /// The sorted hashes of the subscribed keys.
     hashes: Vec<u32>,
-    /// In all other partitions it stands at the head.
+    /// The partitions in which the stream has its own position. In all other selected partitions, the stream is
+    /// at the head (the reader's fetch position).
     pub(super) pinned: SortedMap<PartitionIndex, Place>,
-    /// The partition to look at first.
+    /// The partition that the next step examines first, so that partitions are served in round-robin order.
     turn: PartitionIndex,
-    /// At most one for each leader.
+    /// The stream's queued or in-flight jobs, at most one per leader.
     jobs: Vec<OwnJob>,
     obstacles: SortedMap<PartitionIndex, Obstacle>,
-    /// Where its jobs have found that it must go back.
+    /// The truncations that the stream's jobs have detected. The next steps report each as a gap and move the
+    /// stream back.
     pub(super) setbacks: Vec<Gap>,
-    /// What its jobs have fetched in search of its keys.
+    /// The bytes that jobs have fetched to search for the stream's keys, and that have not moved to
+    /// `searched_bytes` yet.
     pub(super) fetched_bytes: usize,
-    /// They move here at the end of a page. If a quota held the stream back earlier, the page could be gone before it is read.
+    /// The fetched bytes that are ready to be charged to the quota. They move here from `fetched_bytes` at the
+    /// end of a page; if the stream were throttled earlier, the page could be evicted before it is read.
     pub(super) searched_bytes: usize,
 }
 
@@ -84,6 +95,8 @@ struct OwnJob {
     since: Instant,
 }
 
+/// The reason why a stream cannot progress in one partition, with the start of the stall and the earliest retry
+/// time.
 #[derive(Debug)]
 struct Obstacle {
     cause: WaitCause,
@@ -91,19 +104,22 @@ struct Obstacle {
     retry_at: Instant,
 }
 
-/// What it takes to get on from a place.
+/// The action or event that a pinned stream needs in order to advance in a partition.
 pub(super) enum Need<'a> {
-    /// The place is the head.
+    /// The stream is already at the partition's head.
     Nothing,
-    /// The head has to be found or to move. The cause is given if it lies with this stream.
+    /// The stream must wait until the head is known or advances. The cause is set if the wait is specific to
+    /// this stream.
     Head(Option<WaitCause>),
     Answer(Question),
-    /// The node has to hear of the place's epoch. If it does not, this is to be asked.
+    /// The position's leader epoch is newer than the local metadata. Wait for the metadata; after a timeout,
+    /// send this query to the leader.
     Election(Question),
     Jump(Gap),
     Read(&'a Page, Offset),
 }
 
+/// Determines what a stream at `position` needs in order to advance in `partition`.
 pub(super) fn need<'a>(place: Place, partition: &Partition, pages: &'a Pages) -> Need<'a> {
     let Some(head) = partition.head else { return Need::Head(None) };
     let (offset, epoch) = match place {
@@ -167,12 +183,14 @@ impl Stream {
         }
     }
 
-    /// The hashes of its keys, or one `None` if it follows all.
+    /// Returns the hashes of the subscribed keys, or a single `None` if the stream receives all keys.
     pub(super) fn followed(&self) -> impl Iterator<Item = Option<u32>> {
         self.hashes.iter().copied().map(Some).chain(self.hashes.is_empty().then_some(None))
     }
 
-    /// Keeps the stream at `place`, if it has moved with this partition's head so far. Returns whether it has.
+    /// Gives the stream its own `position` in a selected partition where it has been advancing with the head.
+    /// Returns `false`, and changes nothing, if the stream is already pinned there or has not selected the
+    /// partition.
     pub(super) fn pin(&mut self, partition: PartitionIndex, place: Place) -> bool {
         let is_at_head =
             self.subscription.selection.contains(partition) && !self.pinned.contains_key(&partition);
@@ -225,7 +243,7 @@ impl Stream {
                         ID_BYTES * self.subscription.selection.partitions(partitions.len()).count();
                     let (records, end) = self.read(page, offset, bytes_max, id_bytes);
                     if end < page.end {
-                        // It finishes a page before it asks for others, which could displace this one.
+                        // Finish this page before fetching for other partitions, whose pages could evict it.
                         self.turn = index;
                     } else {
                         self.searched_bytes += std::mem::take(&mut self.fetched_bytes);
@@ -257,7 +275,8 @@ impl Stream {
         }
     }
 
-    /// Its next records in a page, and the offset up to which it has looked.
+    /// Scans `page` starting at `from`. Returns the records that match the stream's keys, and the offset at
+    /// which to continue.
     fn read(&self, page: &Page, from: Offset, bytes_max: usize, id_bytes: usize) -> (Vec<Record>, Offset) {
         let first = page.index_of(from);
         let last = page.records.len().min(first + SCANNED_MAX);
@@ -299,7 +318,7 @@ impl Stream {
         self.pinned.remove(&partition);
         self.obstacles.remove(&partition);
         if self.pinned.is_empty() {
-            // An idle stream keeps no memory for its partitions.
+            // Replace the maps to free their memory while the stream is idle.
             self.pinned = SortedMap::new();
             self.obstacles = SortedMap::new();
             self.subscription.is_replay = false;

@@ -1,34 +1,35 @@
-//! What a stream waits for, in words for its client.
+//! The reasons why an event stream is stalled, and the messages that describe them to the client.
 
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
 use highwater_protocol::ErrorCode;
 use std::fmt;
 use std::time::Duration;
 
-/// A shorter wait is not worth an event.
+/// How long a stream must be stalled before its client is notified with an event.
 pub const PATIENCE: Duration = Duration::from_millis(1500);
 
-/// A partition from which a stream gets nothing for now. Its other partitions go on.
+/// A partition from which a stream currently receives no records, and the cause. The stream's other partitions
+/// are unaffected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
     pub partition: PartitionIndex,
     pub cause: WaitCause,
 }
 
-/// Why a partition stands still.
+/// The reason why a stream makes no progress in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitCause {
     NoLeader,
-    /// This leader does not answer, or refuses.
+    /// This leader does not respond, or returns errors.
     Leader(BrokerId),
     Transaction,
-    /// The stream stands at this offset, beyond the end.
+    /// The stream's position is this offset, which is beyond the end of the partition.
     Ahead(Offset),
-    /// The stream comes from a leader that this node has not heard of.
+    /// The stream's position has a leader epoch that is newer than the local metadata.
     NewerEpoch,
-    /// Its job is queued, or under way.
+    /// The stream's request for older records is queued or in flight.
     Backlog,
-    /// Its job has failed.
+    /// The stream's request for older records failed with this error.
     Unreadable(ErrorCode),
 }
 
