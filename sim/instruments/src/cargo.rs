@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// A command for cargo in the workspace at `root`.
+/// Returns a cargo command that runs in the workspace at `root`, without the environment variables that would
+/// change the build.
 pub(crate) fn command(root: &Path) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root);
-    // `cargo run` describes this package in the environment. The build script of `ring` watches those variables, and
-    // would build all again. Exported flags would replace those of .cargo/sim.toml.
+    // `cargo run` sets variables that describe this package. The build script of `ring` watches them, so they
+    // would trigger a full rebuild. Exported compiler flags would override those in .cargo/sim.toml.
     let unwanted =
         ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_TARGET_DIR", "CARGO_ENCODED_RUSTFLAGS", "RUSTFLAGS"];
     for (name, _) in std::env::vars_os() {
@@ -25,16 +26,16 @@ pub(crate) fn command(root: &Path) -> Command {
 /// An executable that cargo has built.
 #[derive(Clone, Debug)]
 pub(crate) struct Executable {
-    /// The name of its target.
+    /// The name of the cargo target that produced the executable.
     pub(crate) name: String,
     pub(crate) path: PathBuf,
-    /// The folder of its package, in which its tests expect to run.
+    /// The directory of the executable's package, which tests expect as their working directory.
     pub(crate) package: PathBuf,
-    /// Whether it is a binary of tests.
+    /// Whether the executable is a test binary.
     pub(crate) is_test: bool,
 }
 
-/// An error or a warning of the compiler.
+/// A compiler error or warning, as cargo reports it in JSON.
 #[derive(Clone, Debug, Deserialize)]
 struct Diagnostic {
     level: String,
@@ -74,7 +75,8 @@ struct Profile {
     test: bool,
 }
 
-/// What a build came to.
+/// The result of a cargo build: whether it succeeded, the compiler's errors, and the executables that it
+/// produced.
 #[derive(Debug)]
 pub(crate) struct Build {
     has_succeeded: bool,
@@ -83,7 +85,8 @@ pub(crate) struct Build {
 }
 
 impl Build {
-    /// Runs the command. Its progress goes to the terminal.
+    /// Runs the cargo command and parses its JSON messages. Cargo's progress output goes to the terminal. A
+    /// compilation failure still returns `Ok`.
     pub(crate) fn run(cargo: &mut Command) -> Result<Self> {
         let output = cargo.arg("--message-format=json").stderr(Stdio::inherit()).output().at("cargo")?;
         let mut build =
@@ -92,7 +95,7 @@ impl Build {
         for line in String::from_utf8_lossy(&output.stdout).lines().filter(|line| line.starts_with('{')) {
             match serde_json::from_str(line).map_err(|cause| Error::malformed("cargo's messages", cause))? {
                 CargoLine::CompilerArtifact { manifest_path, target, profile, executable: Some(path) } => {
-                    let package = manifest_path.parent().expect("a manifest lies in a folder").to_owned();
+                    let package = manifest_path.parent().expect("a manifest has a parent directory").to_owned();
                     let is_test = profile.test;
                     build.executables.push(Executable { name: target.name, path, package, is_test });
                 }
@@ -105,13 +108,13 @@ impl Build {
         Ok(build)
     }
 
-    /// Whether an error of the compiler points into these lines.
+    /// Returns whether any compiler error has a span that starts within `lines` of `file`.
     pub(crate) fn has_error_in(&self, file: &str, lines: &RangeInclusive<usize>) -> bool {
         let mut places = self.errors.iter().flat_map(|error| &error.spans);
         places.any(|place| place.file_name == file && lines.contains(&place.line_start))
     }
 
-    /// What was built, or the compiler's errors.
+    /// Returns the built executables, or an error with the compiler's messages if the build failed.
     pub(crate) fn executables(self) -> Result<Vec<Executable>> {
         if self.has_succeeded {
             return Ok(self.executables);
@@ -121,7 +124,7 @@ impl Build {
     }
 }
 
-/// What a program prints, if it succeeds.
+/// Runs `command` and returns its standard output. If the command fails, the error contains its standard error.
 pub(crate) fn output_of(command: &mut Command) -> Result<String> {
     let output = command.output().at(command.get_program())?;
     if !output.status.success() {

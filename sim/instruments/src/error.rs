@@ -1,25 +1,25 @@
-//! Why a command could not finish.
+//! The error type of the `cargo instruments` commands.
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why a command could not finish.
+/// The reason why a `cargo instruments` command failed.
 #[derive(Debug)]
 pub(crate) enum Error {
     /// A file could not be read or written, or a program could not be started.
     Io { path: PathBuf, cause: io::Error },
-    /// A file, or the output of a program, is not what it should be.
+    /// A file or a program's output could not be parsed, or lacks expected content.
     Malformed { what: String, cause: String },
-    /// A program ended with a failure.
+    /// A child process exited with a failure status.
     Failed { program: String, output: String },
-    /// A tool of LLVM is not installed in the version that rustc uses.
+    /// An LLVM tool is not installed in the LLVM version that rustc uses.
     LlvmMissing { tool: &'static str, version: String },
-    /// `--only` names a mutant that the tree does not have.
+    /// `--only` names a mutant that does not exist in the source tree.
     UnknownMutant(String),
-    /// `--paths` names a place without sources of a library.
+    /// `--paths` names a path that contains no library sources.
     NoSources(String),
-    /// `--tests` names a binary that `cargo test` does not build.
+    /// `--tests` names a test binary that `cargo test` does not build.
     UnknownTests { name: String, known: Vec<String> },
 }
 
@@ -47,7 +47,7 @@ impl fmt::Display for Error {
                 )
             }
             Self::UnknownTests { name, known } => {
-                write!(f, "no binary of tests is called {name}; there are {}", known.join(", "))
+                write!(f, "there is no test binary named {name}; the test binaries are {}", known.join(", "))
             }
             Self::LlvmMissing { tool, version } => write!(
                 f,
@@ -58,7 +58,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// Adds the path to an error of the operating system.
+/// Extension trait that converts an I/O error into [`Error::Io`] by attaching the affected path.
 pub(crate) trait At<T> {
     fn at(self, path: impl AsRef<Path>) -> Result<T>;
 }

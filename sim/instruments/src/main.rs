@@ -1,7 +1,8 @@
-//! Contributors' tools that show what the simulators miss; `docs/internals/blind-spots.md` is their manual.
+//! Tools for contributors that measure what the simulators fail to test. See `docs/internals/blind-spots.md`
+//! for their manual.
 //!
-//! [`coverage`] lists the code that no seed reaches, and [`mutants`] the mistakes that nothing notices.
-//! Nothing of this crate is part of the product.
+//! [`coverage`] lists the code that no seed executes, and [`mutants`] lists the injected bugs that no seed or
+//! test detects. This crate is not part of the product.
 #![forbid(unsafe_code)]
 
 mod cargo;
@@ -14,14 +15,15 @@ use clap::{Parser, Subcommand};
 use std::path::Path;
 use std::process::{self, ExitCode};
 
-/// The modules of `core/src/` whose decisions the simulators are there to test.
+/// The modules of `core/src/` that contain the decision logic which the simulators are meant to test.
 const DECIDING_MODULES: [&str; 9] =
     ["replica", "quorum", "cell", "coordinator", "share", "security", "metadata", "registration", "tier"];
 
-/// The sources of the crate that decides about the object store. All of it counts as deciding.
+/// The source directory of the tiered storage crate. The whole crate counts as decision logic, like
+/// [`DECISION_MODULES`].
 const TIER_SOURCES: &str = "core/tier/src";
 
-/// Shows what the simulators miss.
+/// Measures what the simulators fail to test.
 #[derive(Debug, Parser)]
 #[command(name = "cargo instruments")]
 struct Cli {
@@ -31,9 +33,10 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the lines and branches of the core and the broker that no seed of a sweep takes
+    /// List the lines and branches of the core and the broker that no seed of a sweep executes
     Coverage(coverage::Options),
-    /// Plant a random sample of small mistakes in a copy of the tree, and list those that no seed and no test notices
+    /// Inject a random sample of small bugs into a copy of the source tree, and list those that no seed or test
+    /// detects
     Mutants(mutants::Options),
 }
 

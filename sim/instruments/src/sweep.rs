@@ -1,4 +1,5 @@
-//! The sweep that both tools run: seeds of both simulators and the scenario files, each in a process of its own.
+//! Builds the simulators and lists the jobs of a seed sweep, for both the coverage tool and the mutation tool.
+//! A sweep covers seeds of both drivers and the scenario files, each in a separate process.
 
 use crate::cargo::{self, Executable};
 use crate::error::{At, Error, Result};
@@ -7,7 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The core and what the simulators build on it. Generic code of the core is compiled in each of them.
+/// The core crate and the crates that the simulators build on top of it. Each of them instantiates generic code
+/// of the core.
 pub(crate) const PACKAGES: [&str; 6] = [
     "highwater-core",
     "highwater-tier",
@@ -17,27 +19,27 @@ pub(crate) const PACKAGES: [&str; 6] = [
     "highwater-sim",
 ];
 
-/// How many seeds a sweep has. Each simulator begins at seed 0.
+/// The number of seeds that a sweep runs in each simulator, starting at seed 0.
 #[derive(Debug, Args)]
 pub(crate) struct Size {
-    /// Seeds of the direct driver
+    /// Number of seeds for the direct driver
     #[arg(long, default_value_t = 200, value_name = "COUNT")]
     direct: u64,
-    /// Seeds of clusters of whole nodes
+    /// Number of seeds for clusters of full nodes
     #[arg(long, default_value_t = 20, value_name = "COUNT")]
     cluster: u64,
-    /// Seeds of one whole node
+    /// Number of seeds for a single full node
     #[arg(long, default_value_t = 40, value_name = "COUNT")]
     single: u64,
-    /// Leave the files of scenarios/ out
+    /// Skip the scenario files in scenarios/
     #[arg(long)]
     no_scenarios: bool,
 }
 
-/// One process: a seed, a scenario or a test. It fails by its exit code.
+/// A process that runs one seed, scenario or test. A non-zero exit code means that the job failed.
 #[derive(Debug)]
 pub(crate) struct Job {
-    /// What reports call it.
+    /// The job's name in reports.
     pub(crate) name: String,
     pub(crate) program: PathBuf,
     pub(crate) directory: PathBuf,
@@ -68,10 +70,11 @@ impl Job {
     }
 }
 
-/// The command that builds the simulators.
+/// Returns the cargo command that builds the simulators.
 ///
-/// It optimises [`PACKAGES`] for size, which takes half the time. With settings of their own, they also get file names of
-/// their own, so they lie beside those of `cargo sim`, and all other crates are shared with it.
+/// The command optimises [`PACKAGES`] for size, which halves the build time. Their different profile settings
+/// give their artifacts distinct file names, so they do not overwrite those of `cargo sim`. All other crates
+/// are shared with that build.
 pub(crate) fn build_command(root: &Path) -> Command {
     let mut cargo = cargo::command(root);
     cargo.args(["--config", ".cargo/sim.toml"]);
@@ -80,14 +83,14 @@ pub(crate) fn build_command(root: &Path) -> Command {
             cargo.arg("--config").arg(format!("profile.sim.package.{package}.{setting}"));
         }
     }
-    // The tests need it to link, and no sweep runs it.
+    // The tests need highwater-test to link, but no sweep executes it, so skip its optimisation.
     cargo.args(["--config", "profile.sim.package.highwater-test.opt-level=0"]);
     cargo.args(["build", "-p", "highwater-sim", "--profile", "sim"]);
     cargo.args(["--bin", "highwater-sim", "--test", "cluster", "--test", "seeds"]);
     cargo
 }
 
-/// The executables of [`build_command`].
+/// The three simulator executables that [`build_command`] builds.
 #[derive(Debug)]
 pub(crate) struct Simulators {
     direct: Executable,
@@ -96,7 +99,8 @@ pub(crate) struct Simulators {
 }
 
 impl Simulators {
-    /// Those of the tree at `root`, as [`Self::keep`] leaves them in `work`.
+    /// Returns the locations in `work` at which [`Self::copy_to_work_dir`] stores the simulators of the source
+    /// tree at `root`. Does not check that the files exist.
     pub(crate) fn kept(root: &Path, work: &Path) -> Self {
         let kept = |name: &str, is_test| Executable {
             name: name.to_owned(),
@@ -111,7 +115,8 @@ impl Simulators {
         }
     }
 
-    /// Copies them into `work`, where no later build replaces them.
+    /// Copies the simulators among `built` into the directory `work`, so that later builds cannot overwrite
+    /// them.
     pub(crate) fn keep(built: &[Executable], root: &Path, work: &Path) -> Result<Self> {
         let simulators = Self::kept(root, work);
         for Executable { name, path, is_test, .. } in
@@ -129,7 +134,8 @@ impl Simulators {
         [&self.direct.path, &self.cluster.path, &self.single.path]
     }
 
-    /// The runs of a sweep over the tree at `root`, by simulator. The cheapest simulator comes first.
+    /// Returns the jobs of a sweep over the source tree at `root`, grouped by driver and labelled with the
+    /// driver's name. The cheaper driver comes first.
     pub(crate) fn jobs(
         &self,
         size: &Size,
@@ -158,7 +164,7 @@ impl Simulators {
             let scenario: toml::Table =
                 text.parse().map_err(|cause| Error::malformed(file.display(), cause))?;
             let name = file.file_stem().unwrap_or_default().display().to_string();
-            // A scenario of a single node is only a seed, and adds nothing to the sweep.
+            // Skip single-node scenarios: they only specify a seed, and add nothing to the sweep.
             let tiers = scenario.get("tier").and_then(toml::Value::as_array).cloned().unwrap_or_default();
             if tiers.contains(&"cluster".into()) {
                 let seed = scenario.get("seed").and_then(toml::Value::as_integer).unwrap_or(0);
@@ -173,7 +179,8 @@ impl Simulators {
         Ok([("the direct driver", direct), ("whole nodes", whole)])
     }
 
-    /// The direct driver would remove the guard that the file names, so it runs a copy that names none.
+    /// Returns a job that runs `scenario` in the direct driver. The job uses a copy in `work` without the
+    /// `removed` key, because the driver would otherwise disable the guard that the key names.
     fn direct_scenario(&self, name: &str, mut scenario: toml::Table, work: &Path) -> Result<Job> {
         scenario.remove("removed");
         let copy = work.join(format!("{name}.toml"));
@@ -183,7 +190,7 @@ impl Simulators {
     }
 }
 
-/// The files with this extension in a folder and below it, sorted.
+/// Returns the sorted paths of all files with `extension` in `folder` and its subdirectories.
 pub(crate) fn files_below(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).at(folder)? {

@@ -1,4 +1,4 @@
-//! Topics made, deleted and grown.
+//! Tests of how the controller creates topics, deletes topics and adds partitions.
 
 use super::*;
 
@@ -8,10 +8,10 @@ fn a_topic_is_created_with_what_was_asked_for() {
     let made = solo.create_one(with_config(topic("t", 7, 1), "retention.ms", Some("5")));
     assert_eq!((made.error_code, made.num_partitions, made.replication_factor), (ErrorCode::None, 7, 1));
     let configs = made.configs.expect("version 5 and later");
-    let retention = configs.iter().find(|config| config.name == "retention.ms").expect("it is there");
+    let retention = configs.iter().find(|config| config.name == "retention.ms").expect("the response lists retention.ms");
     assert_eq!((retention.value.as_deref(), retention.config_source), (Some("5"), 1));
     assert!(configs.iter().any(|config| config.name == "max.message.bytes" && config.config_source == 5));
-    let kept = solo.image().topic("t").expect("it exists");
+    let kept = solo.image().topic("t").expect("the topic exists");
     assert_eq!((kept.id, kept.partition_count()), (TopicId([1; 16]), 7));
     assert!(kept.partitions.values().all(|state| state.leader == Some(NODE) && state.isr == [NODE]));
     assert_eq!(solo.create_one(topic("defaults", -1, -1)).num_partitions, 3);
@@ -109,7 +109,7 @@ fn topics_that_cannot_be_are_refused_one_by_one() {
         assert_eq!((result.error_code, result.error_message.as_deref()), (code, Some(message)), "{topic:?}");
     }
     assert_eq!(solo.image().offset(), offset, "nothing was written");
-    // one bad topic does not spoil the good ones, and a name twice is refused once
+    // An invalid topic does not affect the valid ones, and a duplicate name gets a single error result.
     let topics = vec![topic("bad", 0, 1), topic("good", 1, 1), topic("twice", 1, 1), topic("twice", 1, 1)];
     let results = solo.create(CreateTopicsRequest { topics, ..Default::default() });
     let codes: Vec<_> = results.iter().map(|result| (result.name.as_str(), result.error_code)).collect();
@@ -171,14 +171,14 @@ fn topics_are_deleted_by_name_and_id() {
         ]
     );
     assert_eq!(solo.image().topic_count(), 0);
-    // of the same name, but another topic: nothing of the old one is left
+    // A topic that is recreated under the same name inherits no configs from the deleted topic.
     solo.create_one(topic("a", 1, 1));
     assert_eq!(solo.setting(TOPIC, "a", "retention.ms").1, 5);
     solo.fixed.insert("delete.topic.enable".into(), "false".into());
     assert_eq!(delete(&mut solo, Vec::new(), &["a"]), [(name("a"), ErrorCode::TopicDeletionDisabled)]);
 }
 
-/// As in Kafka: somebody made a mistake, and what is deleted is gone.
+/// As in Kafka, the request is rejected: a duplicate suggests a mistake, and a deletion cannot be undone.
 #[test]
 fn a_topic_that_is_named_twice_is_kept() {
     let mut solo = Solo::new(&[]);

@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848), and the way to them and back.
+//! Tests of consumer groups (KIP-848), including the upgrade from the classic protocol and the downgrade to it.
 
 use super::cell::{Cell, Output};
 use super::share_text::image;
@@ -15,13 +15,16 @@ use std::time::Duration;
 
 const T: Uuid = Uuid([b't'; 16]);
 
-/// A coordinator with the group `g`.
+/// A group coordinator shard with the metadata and config that its requests need. All helper methods address
+/// the group `g`.
 pub(super) struct Stage {
     pub(super) cell: Cell,
     pub(super) environment: Environment,
 }
 
 impl Stage {
+    /// Creates a loaded coordinator without assignment delays. `topics` lists the topics and their partition
+    /// counts, as in `t:2,u:3`.
     pub(super) fn new(topics: &str, config: fn(&Layers<'_>, &ConfigMap) -> AssignedGroupConfig) -> Self {
         let mut cell = Cell::new(
             GroupConfig { initial_rebalance_delay: Duration::ZERO, ..Default::default() },
@@ -37,6 +40,7 @@ impl Stage {
         Self { cell, environment: Environment { image, config } }
     }
 
+    /// Sends `request` to the coordinator, advances the clock by 1 ms, and returns the reply.
     pub(super) fn ask<Q: Question<Coordinator = GroupCoordinator>>(&mut self, question: Q) -> Q::Answer {
         self.cell.request(Token(1), question.into_request());
         self.cell.advance_ms(1);
@@ -45,20 +49,22 @@ impl Stage {
             .outputs
             .drain(..)
             .find_map(|out| if let Output::Reply(_, reply) = out { Some(reply) } else { None });
-        Q::answer(reply.expect("an answer"))
+        Q::answer(reply.expect("the coordinator replies"))
     }
 
     pub(super) fn context(&self) -> HeartbeatContext {
         HeartbeatContext { environment: Arc::new(self.environment.clone()), ..Default::default() }
     }
 
+    /// Simulates a coordinator failover: resigns, compacts the log, and reloads it in a new leader epoch.
     pub(super) fn fail_over(&mut self) {
         self.cell.resign();
         self.cell.compact(false);
         self.cell.lead();
     }
 
-    /// The member's epoch and partitions.
+    /// Sends a consumer heartbeat, and returns the member epoch and the assigned partitions from the response.
+    /// Resolves a regex subscription if the coordinator requests that.
     fn send(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<(i32, Vec<i32>), ErrorCode> {
         let mut context = self.context();
         loop {
@@ -78,6 +84,8 @@ impl Stage {
         }
     }
 
+    /// Sends a heartbeat that reports the partitions `owned`, asserts that the response assigns `expected`, and
+    /// returns the new member epoch.
     #[track_caller]
     fn beat(&mut self, member: &str, epoch: i32, owned: &[i32], gets: &[i32]) -> i32 {
         let (epoch, got) = self.send(&beat(member, epoch, owned)).unwrap();
@@ -98,6 +106,8 @@ impl Stage {
         self.ask(OffsetCommit(9, request)).topics[0].partitions[0].error_code
     }
 
+    /// Returns the group's type and state as ListGroups reports them, or an empty string if the group does not
+    /// exist.
     fn listed(&mut self) -> String {
         self.ask(ListGroups(Default::default()))
             .groups
@@ -106,7 +116,8 @@ impl Stage {
             .collect()
     }
 
-    /// Joins and syncs as a cooperative classic member. As the leader it takes both partitions.
+    /// Sends JoinGroup and SyncGroup as a cooperative classic member, and returns the member id, generation and
+    /// assigned partitions. If the member is the group leader, it assigns both partitions to itself.
     fn rejoin(&mut self, member: &str, owned: &[i32]) -> (String, i32, Vec<i32>) {
         self.rejoin_as(member, None, owned)
     }
@@ -151,6 +162,7 @@ impl Stage {
         (member_id, generation_id, got.assigned_partitions.into_iter().flat_map(|it| it.partitions).collect())
     }
 
+    /// Sends a classic heartbeat, and returns whether the response is `REBALANCE_IN_PROGRESS`.
     fn is_called(&mut self, member: &str, generation_id: i32) -> bool {
         let request = HeartbeatRequest {
             group_id: "g".into(),
@@ -163,7 +175,8 @@ impl Stage {
     }
 }
 
-/// `member@instance` is a static member.
+/// Builds a consumer heartbeat that subscribes to topic `t`. A `member` of the form `name@instance` is a static
+/// member with that instance id.
 fn beat(member: &str, member_epoch: i32, owned: &[i32]) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -183,7 +196,8 @@ fn stage() -> Stage {
     Stage::new("t:2", AssignedGroupConfig::of_consumers)
 }
 
-/// `a` was told to give partition 1 to `b`. Returns their epochs.
+/// Creates a group in which member `a` must still revoke partition 1 so that member `b` can receive it. Also
+/// returns the member epochs of `a` and `b`.
 fn in_a_move() -> (Stage, i32, i32) {
     let mut stage = stage();
     let (a, b) = (stage.beat("a", 0, &[], &[0, 1]), stage.beat("b", 0, &[], &[]));
@@ -197,7 +211,7 @@ fn a_new_coordinator_never_describes_members_without_their_partitions() {
     stage.fail_over();
     let (_, group) = stage.ask(ConsumerDescribe(stage.environment.image.clone(), vec!["g".into()])).remove(0);
     let members =
-        group.expect("no member has sent a heartbeat yet, and it is described all the same").members;
+        group.expect("the group is described before any member has sent a heartbeat").members;
     let topics = members.into_iter().flat_map(|member| member.assignment.topic_partitions);
     let partitions: Vec<_> = topics.map(|topic| (topic.topic_name, topic.partitions)).collect();
     assert_eq!(partitions, [("t".to_owned(), vec![0])]);
@@ -217,13 +231,13 @@ pub(crate) fn a_partition_waits_for_its_old_owner_also_after_a_fail_over() {
         [ErrorCode::None, ErrorCode::StaleMemberEpoch]
     );
     let records = stage.cell.log.len();
-    assert_eq!(stage.beat("a", a, &[0], &[0]), b, "its last answer was lost");
+    assert_eq!(stage.beat("a", a, &[0], &[0]), b, "a retry after a lost response succeeds");
     assert_eq!(stage.send(&beat("a", a, &[0, 1])), Err(ErrorCode::FencedMemberEpoch));
     stage.beat("b", b, &[1], &[1]);
     assert_eq!((stage.cell.log.len(), stage.listed()), (records, "consumer Stable".into()));
 }
 
-/// kafka#15212 and kafka#20781.
+/// Regression test for kafka#15212 and kafka#20781.
 #[test]
 fn a_partition_that_comes_back_is_given_once_its_revocation_has_ended() {
     let (mut stage, a, _) = in_a_move();
@@ -272,7 +286,7 @@ fn a_static_member_that_is_back_soon_keeps_its_epoch_and_partitions() {
     assert_eq!(stage.listed(), "consumer Empty");
 }
 
-/// kafka#21075.
+/// Regression test for kafka#21075.
 #[test]
 fn a_pattern_finds_new_topics_at_once_and_its_end_moves_the_epoch() {
     let mut stage = stage();
@@ -291,7 +305,7 @@ fn a_pattern_finds_new_topics_at_once_and_its_end_moves_the_epoch() {
     }
 }
 
-/// kafka#20626.
+/// Regression test for kafka#20626.
 #[test]
 fn a_classic_member_does_not_inherit_the_pattern_of_the_static_one_that_it_replaces() {
     let mut stage = Stage::new("t:2,u:3", AssignedGroupConfig::of_consumers);
@@ -305,12 +319,13 @@ fn a_classic_member_does_not_inherit_the_pattern_of_the_static_one_that_it_repla
     stage.beat("old@web", -2, &[], &[]);
     let (classic, ..) = stage.rejoin_as("", Some("web"), &[]);
     stage.fail_over();
-    assert_eq!(stage.rejoin_as(&classic, Some("web"), &[]).2, [0, 1], "those of t alone");
+    assert_eq!(stage.rejoin_as(&classic, Some("web"), &[]).2, [0, 1], "only the partitions of t are assigned");
     let again = ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..of_u("other") };
     assert_eq!(stage.send(&again).unwrap().1, [0, 1, 2]);
 }
 
-/// platformatic/kafka#267: the client took a refusal for "nothing is committed", and skipped records.
+/// Regression test for platformatic/kafka#267: that client treated a rejected OffsetFetch as "no committed
+/// offset", and skipped records.
 #[test]
 fn offsets_are_told_to_a_member_whose_epoch_has_just_moved() {
     let (mut stage, a, b) = in_a_move();
@@ -329,7 +344,7 @@ fn offsets_are_told_to_a_member_whose_epoch_has_just_moved() {
     assert_eq!(told, [(ErrorCode::None, 1), (ErrorCode::None, 1), (ErrorCode::StaleMemberEpoch, 0)]);
 }
 
-/// kafka#23514.
+/// Regression test for kafka#23514.
 #[test]
 fn a_living_group_changes_its_protocol_and_back_across_compaction() {
     let mut stage = stage();
@@ -351,7 +366,7 @@ fn a_living_group_changes_its_protocol_and_back_across_compaction() {
     assert_eq!(partitions, [0, 1]);
     assert!(stage.is_called(&old, generation));
     stage.fail_over();
-    assert_eq!(stage.listed(), "classic PreparingRebalance", "no member knows yet that it leads");
+    assert_eq!(stage.listed(), "classic PreparingRebalance", "no member has been notified yet that it is the leader");
     assert!(stage.is_called(&old, generation));
     assert_eq!(stage.commit(&old, generation, 1), ErrorCode::None);
     assert!(stage.cell.replayed().assigned.is_empty());
@@ -360,7 +375,8 @@ fn a_living_group_changes_its_protocol_and_back_across_compaction() {
     assert_eq!(stage.listed(), "classic Stable");
 }
 
-/// With `group.consumer.migration.policy=upgrade` the group stays a consumer group, so no member leads and watches the topics.
+/// With `group.consumer.migration.policy=upgrade` the group remains a consumer group. It therefore has no group
+/// leader that would detect new partitions, and the coordinator must start the rebalance.
 #[test]
 fn classic_members_that_are_alone_in_a_consumer_group_get_new_partitions() {
     let mut stage = stage();

@@ -1,4 +1,5 @@
-//! What the shell is to a shard: a log that appends, a high watermark, a clock, and a list of what came out.
+//! A test shell for one group coordinator shard. It provides an in-memory log, a high watermark and a clock,
+//! and collects the shard's outputs for the test to inspect.
 
 use highwater_core::coordinator::group::{
     GroupConfig, GroupCoordinator, GroupDurable, GroupReply, GroupRequest,
@@ -12,7 +13,7 @@ use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
-/// Something that came out of the cell.
+/// An observable output of the shard under test: an appended record, a logged event, a reply or a replay error.
 #[derive(Debug)]
 pub(crate) enum Output {
     Appended(Record),
@@ -21,23 +22,24 @@ pub(crate) enum Output {
     ReplayFailed(String),
 }
 
-/// A partition's log with a shard on it.
+/// A group coordinator shard together with the in-memory log of its partition and a simulated clock.
 #[derive(Debug)]
 pub(crate) struct Cell {
     pub(crate) shard: CoordinatorShard<GroupCoordinator>,
     pub(crate) log: Vec<Record>,
-    /// The offset of the log's end; compaction makes it differ from the number of records.
+    /// The log end offset. After compaction it exceeds the number of records in `log`.
     end: i64,
     pub(crate) outputs: Vec<Output>,
     epoch: i32,
     now: Instant,
     wall_ms: i64,
-    /// Appends are not committed until released.
+    /// If true, the high watermark does not advance until `release_commits` is called.
     pub(crate) hold_commits: bool,
-    /// Appends are not answered until released.
+    /// If true, appends are queued and do not complete until `release_appends` is called.
     pub(crate) hold_appends: bool,
-    /// The log is not handed in until released.
+    /// If true, the shard's request to load the log stays pending until `release_load` is called.
     pub(crate) hold_load: bool,
+    /// If set, the next append fails with this error.
     pub(crate) fail_next_append: Option<ErrorCode>,
     waiting_appends: Vec<(AppendId, Vec<Record>)>,
     waiting_load: Option<LoadId>,
@@ -70,7 +72,7 @@ impl Cell {
         self.hand_in(Input::Request { token, request });
     }
 
-    /// Becomes leader in a new epoch, as after an election that it won again.
+    /// Makes the shard the partition leader in a new leader epoch, as if it had won an election.
     pub(crate) fn lead(&mut self) {
         self.epoch += 1;
         self.hand_in(Input::Leads(Some(LeaderEpoch(self.epoch))));
@@ -82,12 +84,13 @@ impl Cell {
         self.hand_in(Input::Leads(None));
     }
 
-    /// The wall clock alone, as when somebody sets it.
+    /// Shifts the wall clock by `ms` without changing the monotonic clock, as when an operator sets the system
+    /// time.
     pub(crate) fn jump_wall_ms(&mut self, ms: i64) {
         self.wall_ms += ms;
     }
 
-    /// Lets time pass, stopping at every deadline on the way.
+    /// Advances both clocks by `ms`, and fires each of the shard's timeouts at its deadline.
     pub(crate) fn advance_ms(&mut self, ms: u64) {
         let to = self.now + Duration::from_millis(ms);
         loop {
@@ -105,7 +108,8 @@ impl Cell {
         }
     }
 
-    /// Keeps only the newest record of each key, as the cleaner does; `tombstones` says whether they stay.
+    /// Compacts the log to the newest record of each key, as the log cleaner does. Tombstones are retained only
+    /// if `retain_tombstones` is true.
     pub(crate) fn compact(&mut self, tombstones: bool) {
         let mut kept: Vec<Record> = Vec::new();
         for (i, record) in self.log.iter().enumerate() {
@@ -138,12 +142,12 @@ impl Cell {
         }
     }
 
-    /// What replaying the log gives.
+    /// Replays the whole log into an empty state, and returns the resulting durable state.
     pub(crate) fn replayed(&self) -> GroupDurable {
         let mut durable = GroupDurable::default();
         for record in &self.log {
             GroupCoordinator::replay(&mut durable, Logged::plain(record))
-                .expect("the log holds what the shard wrote");
+                .expect("records that the shard wrote can be replayed");
         }
         durable
     }
@@ -160,7 +164,7 @@ impl Cell {
             match effect {
                 Effect::Load { load } if self.hold_load => self.waiting_load = Some(load),
                 Effect::Load { load } => self.load(load),
-                Effect::Markers(..) => panic!("it coordinates no transactions"),
+                Effect::Markers(..) => panic!("the group coordinator writes no transaction markers"),
                 Effect::Append { id, epoch, records } => {
                     assert_eq!(
                         epoch,
@@ -182,7 +186,7 @@ impl Cell {
     }
 
     fn load(&mut self, load: LoadId) {
-        // in pieces, as the shell reads
+        // Deliver the log in several chunks, as the real shell does.
         for piece in self.log.chunks(2).map(<[Record]>::to_vec).collect::<Vec<_>>() {
             self.hand_in(Input::Load { load, records: piece.into_iter().map(Logged::plain).collect() });
         }
@@ -196,7 +200,7 @@ impl Cell {
         if let Some(error) = self.fail_next_append.take() {
             return self.hand_in(Input::AppendFailed { id, error });
         }
-        self.end += i64::try_from(records.len()).expect("few");
+        self.end += i64::try_from(records.len()).expect("the record count fits in i64");
         for record in records {
             self.log.push(record.clone());
             self.outputs.push(Output::Appended(record));
@@ -207,14 +211,15 @@ impl Cell {
         }
     }
 
-    /// After every step: the machine agrees with itself, and (O24) with its log.
+    /// Asserts the shard's own invariants and, when no append is pending, that its durable state equals a
+    /// replay of the log (O24). Runs after every step.
     fn check(&self) {
         self.shard.assert_invariants();
         if self.waiting_appends.is_empty()
             && self.shard.is_settled()
             && let Some(durable) = self.shard.durable()
         {
-            assert_eq!(durable, &self.replayed(), "durable state is what the log gives (O24)");
+            assert_eq!(durable, &self.replayed(), "durable state equals a replay of the log (O24)");
         }
     }
 }

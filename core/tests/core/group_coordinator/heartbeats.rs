@@ -1,4 +1,4 @@
-//! Heartbeats and commits in forms that the simulated members do not send.
+//! Tests of heartbeat and offset commit requests in forms that the simulators' group members never send.
 
 use super::assigned::Stage;
 use highwater_core::config::AssignedGroupConfig;
@@ -24,7 +24,7 @@ fn join(member: &str) -> ConsumerGroupHeartbeatRequest {
     }
 }
 
-/// As Java and librdkafka send it: all that has not changed is left out.
+/// Builds a heartbeat that omits all unchanged fields, as the Java client and librdkafka do.
 fn unchanged(member: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -38,7 +38,7 @@ fn unchanged(member: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
 }
 
 fn send(stage: &mut Stage, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
-    // With an id at hand for a member that brings none, as in version 0.
+    // Provide a generated id for a member that sends none, as in version 0.
     let context = HeartbeatContext { member_uuid: Some(Uuid([7; 16])), ..stage.context() };
     match stage.ask(ConsumerHeartbeat(context, request)) {
         ConsumerAnswer::Response(response) => response,
@@ -52,7 +52,7 @@ fn a_member_that_leaves_out_its_partitions_is_told_them_when_they_change() {
     let epoch = send(&mut stage, join("a")).member_epoch;
     assert_eq!(send(&mut stage, unchanged("a", epoch)).assignment, None);
     send(&mut stage, join("b"));
-    let assignment = send(&mut stage, unchanged("a", epoch)).assignment.expect("it has to give one up");
+    let assignment = send(&mut stage, unchanged("a", epoch)).assignment.expect("the member must revoke one partition");
     assert_eq!(assignment.topic_partitions[0].partitions.len(), 1);
 }
 

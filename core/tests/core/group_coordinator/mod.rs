@@ -1,6 +1,8 @@
-//! The group coordinator from outside: stories as scripts, and properties of random mixes.
+//! Black-box tests of the group coordinator: scripted scenarios, unit tests of each group protocol, and
+//! property tests with random requests.
 
-// The proofs of guards (sim/tests/guards/) compile this module, too, and need no more than they name.
+// The guard proofs (sim/tests/guards/) also compile this module. `cfg(not(sim))` excludes the submodules that
+// they do not use.
 pub(crate) mod assigned;
 mod cell;
 #[cfg(not(sim))]

@@ -1,8 +1,14 @@
-//! Random mixes of everything: requests in and out of order, lost answers, deadlines, failed appends, fail-overs.
+//! Property test of the group coordinator with random sequences of valid and out-of-order requests, lost
+//! replies, timeouts, failed appends and failovers.
 //!
-//! After every step the cell checks the machine against itself and against its log (O24). Here is what clients
-//! can see: every request is answered once, a generation gives a member one assignment only (O22), and a
-//! commit that was acknowledged is read by whoever asks later (O20). A failing case prints its steps as a script.
+//! After every step, `ShardHarness` checks the shard's invariants and compares its state with the log (O24).
+//! This module checks the properties that clients can observe:
+//!
+//! - Every request gets exactly one reply.
+//! - A member receives only one assignment per generation (O22).
+//! - An acknowledged offset commit is visible to every later offset fetch (O20).
+//!
+//! A failing case prints its steps in the format of the test scripts.
 
 use highwater_core::sorted::SortedMap;
 use std::time::Duration;
@@ -17,9 +23,11 @@ use super::cell::{Cell, Output};
 use super::text::{self, Words};
 
 const GROUPS: [&str; 2] = ["g", "h"];
-/// The last two have instance ids.
+/// The names of the simulated clients. The last two are static members, which use their name as instance id.
 const CLIENTS: [&str; 5] = ["a", "b", "c", "i-d", "i-e"];
 
+/// One randomly generated client request or fault. `client` and `group` are indexes into `CLIENTS` and
+/// `GROUPS`.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Join { client: usize, group: usize, keep_id: bool, protocol: bool, version: i16, rebalance_ms: i32 },
@@ -57,7 +65,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a client was told last by a group.
+/// A client's membership in one group, according to the last JoinGroup response that the client received.
 #[derive(Clone, Default)]
 struct Told {
     member_id: String,
@@ -65,14 +73,19 @@ struct Told {
     members: Vec<String>,
 }
 
-/// What was asked, until it is answered.
+/// The context of a request in flight, which the test needs to check the reply.
 enum Asked {
+    /// A JoinGroup, SyncGroup, Heartbeat or LeaveGroup request, with the generation that the client knew when
+    /// it sent the request.
     By { client: usize, group: usize, generation: i32 },
     Commit { group: usize, offset: i64, deletions: u32 },
+    /// An OffsetFetch request. `min_offset` is the highest offset that had been acknowledged when the request
+    /// was sent.
     Fetch { at_least: Option<i64> },
     Other,
 }
 
+/// The coordinator under test, together with a model of what its clients have sent and received.
 struct World {
     cell: Cell,
     steps: String,
@@ -81,10 +94,11 @@ struct World {
     token_last: u64,
     uuid_last: u8,
     offset_last: i64,
-    /// The highest acknowledged offset of each group, unless someone may have deleted it since.
+    /// The highest acknowledged offset of each group. A request that may delete the offset removes the entry.
     acknowledged: SortedMap<usize, i64>,
-    /// How many requests to delete offsets were sent.
+    /// The number of requests sent so far that may delete offsets.
     deletions: u32,
+    /// The first assignment returned for each group, generation and member id.
     assigned: SortedMap<(usize, i32, String), String>,
 }
 
@@ -206,7 +220,8 @@ impl World {
                 )
             }
             Step::Sync { .. } => {
-                // only one assignment of these can ever be given
+                // The token makes each SyncGroup's assignments unique, so the test detects a second assignment
+                // in one generation.
                 let token = self.token_last;
                 let assignments: String = told.members.iter().map(|id| format!(" {id}:{token}")).collect();
                 format!("sync {} {who}{assignments} v=4", GROUPS[group])
@@ -253,10 +268,10 @@ impl World {
         for output in std::mem::take(&mut self.cell.outputs) {
             match output {
                 Output::Reply(token, reply) => {
-                    let asked = self.asked.remove(&token).expect("a request is answered once");
+                    let asked = self.asked.remove(&token).expect("each request gets only one reply");
                     self.hear_reply(asked, reply);
                 }
-                Output::ReplayFailed(error) => panic!("a record of ours was not replayed: {error}"),
+                Output::ReplayFailed(error) => panic!("cannot replay a record that the shard wrote: {error}"),
                 Output::Appended(_) | Output::Event(_) => {}
             }
         }
@@ -308,19 +323,20 @@ impl World {
         }
     }
 
-    /// Lets everything come to an end: nothing may wait for ever (O43).
+    /// Removes all faults, lets every timeout expire, and asserts that no request or group is still waiting
+    /// (O43).
     fn quiesce(&mut self) {
         self.cell.fail_next_append = None;
         self.cell.release_load();
         self.cell.release_appends();
         self.cell.release_commits();
         self.hear();
-        // longer than every time-out together
+        // Two hours exceed the sum of all timeouts.
         self.cell.advance_ms(2 * 3_600_000);
         self.hear();
-        assert!(self.asked.is_empty(), "all are answered");
+        assert!(self.asked.is_empty(), "every request has received a reply");
         assert_eq!(self.cell.shard.held_len(), 0);
-        assert_eq!(self.cell.shard.timers_len(), 1, "only the next look for expired offsets is left");
+        assert_eq!(self.cell.shard.timers_len(), 1, "only the offset expiration timer remains");
         let volatile = self.cell.shard.volatile().expect("active");
         for group_id in volatile.group_ids() {
             assert_eq!(volatile.group(group_id).expect("listed").state().name(), "Empty");

@@ -1,11 +1,13 @@
-//! Stories as text: a line does something, the indented lines under it are what came of it.
+//! Runs the text scripts in `scripts/` against the group coordinator. Each unindented line is a command, and
+//! the indented lines below it are the expected output.
 //!
-//! `REWRITE=1 cargo test -p highwater-core --test core group_coordinator::` writes what comes of them today into the
-//! files; the diff is the review.
+//! `REWRITE=1 cargo test -p highwater-core --test core group_coordinator::` overwrites the expected output with
+//! the actual output. Review the result as a diff.
 //!
-//! A request line is `label: command group words...`; its reply comes out as `label <- reply`, at once or under
-//! a later line. Other lines: `config name=value`, `advance ms`, `jump-wall ms`, `fail-over`, `resign`, `lead`,
-//! `hold|release commits|appends|load`, `fail-append ERROR`, `compact [tombstones]`.
+//! A request has the form `label: command group arguments...`. Its reply is printed as `label <- reply`, either
+//! immediately or below a later command. The other commands are `config name=value`, `advance ms`,
+//! `jump-wall ms`, `fail-over`, `resign`, `lead`, `hold|release commits|appends|load`, `fail-append ERROR` and
+//! `compact [tombstones]`.
 
 use highwater_core::sorted::SortedMap;
 use std::fmt::Write as _;
@@ -20,6 +22,7 @@ use highwater_protocol::ErrorCode;
 use super::cell::{Cell, Output};
 use super::text::{self, Words};
 
+/// Executes script commands against one coordinator shard, and labels the replies.
 struct Story {
     cell: Cell,
     labels: SortedMap<Token, String>,
@@ -56,7 +59,7 @@ impl Story {
         let command = words.next().expect("a line has a command");
         let words = Words::new(words);
         if let Some(request) = text::request(command, &words, self.uuid_last + 1) {
-            // one uuid per new member, so that ids count members
+            // Only a new member consumes a UUID, so member ids are numbered consecutively.
             self.uuid_last += u8::from(command == "join" && !words.names("member"));
             self.token_last += 1;
             self.labels.insert(Token(self.token_last), label.to_owned());
@@ -97,17 +100,17 @@ impl Story {
                 Output::Event(event) => format!("! {}", shorten(&event)),
                 Output::ReplayFailed(error) => format!("replay failed: {error}"),
                 Output::Reply(token, reply) => {
-                    let label = self.labels.remove(&token).expect("a request is answered once");
+                    let label = self.labels.remove(&token).expect("each request gets only one reply");
                     format!("{label} <- {}", text::reply(&reply))
                 }
             };
-            writeln!(text, "    {line}").expect("strings take all");
+            writeln!(text, "    {line}").expect("writing to a String cannot fail");
         }
         text
     }
 }
 
-/// Member ids within a sentence, shortened.
+/// Replaces each full member id in an event message with its short form.
 fn shorten(sentence: &str) -> String {
     sentence
         .split(' ')
@@ -119,6 +122,8 @@ fn shorten(sentence: &str) -> String {
         .join(" ")
 }
 
+/// Executes the commands of `script`, and returns the script with the actual output in place of the expected
+/// output.
 fn run(script: &str) -> String {
     let mut story = Story::new(GroupConfig::default());
     let mut told = String::new();
@@ -133,16 +138,18 @@ fn run(script: &str) -> String {
     told
 }
 
+/// Runs the script file `name`, and asserts that the output matches the file. With `REWRITE` set, overwrites
+/// the file instead.
 fn check(name: &str) {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/group_coordinator/scripts").join(name);
-    let script = std::fs::read_to_string(&path).expect("the script is beside the test");
+    let script = std::fs::read_to_string(&path).expect("the script file is readable");
     let told = run(&script);
-    // The simulation build runs the scripts with guards off.
+    // The simulation build runs the scripts with guards disabled, so it must not rewrite them.
     if std::env::var_os("REWRITE").is_some() && cfg!(not(sim)) {
-        std::fs::write(&path, told).expect("the sources can be written");
+        std::fs::write(&path, told).expect("the script file is writable");
     } else {
-        assert_eq!(told, script, "{name} went differently; REWRITE=1 shows how");
+        assert_eq!(told, script, "{name} produced different output; run with REWRITE=1 to see the diff");
     }
 }
 
@@ -157,7 +164,7 @@ macro_rules! stories {
         fn every_script_is_told() {
             let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/group_coordinator/scripts");
             let mut found: Vec<String> = std::fs::read_dir(directory)
-                .expect("the scripts are beside the test")
+                .expect("the scripts directory is readable")
                 .map(|entry| entry.expect("readable").file_name().into_string().expect("ASCII"))
                 .collect();
             found.sort();

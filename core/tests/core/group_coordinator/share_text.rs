@@ -1,4 +1,4 @@
-//! Requests and outputs of share groups as script lines.
+//! Parses share group requests from script lines, and formats share group replies and records as script output.
 
 use super::text::Words;
 use highwater_core::coordinator::Record;
@@ -11,7 +11,9 @@ use highwater_protocol::{ErrorCode, Message};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// `heartbeat-share g m epoch=0 reads=t+u topics=t:3,u:1`: `topics` are those that there are.
+/// Parses the arguments of a script line such as `share g m epoch=0 reads=t+u topics=t:3,u:1` into a share
+/// group heartbeat. `reads` is the subscription, and `topics` lists the existing topics with their partition
+/// counts.
 pub(crate) fn heartbeat(words: &Words<'_>) -> GroupRequest {
     let topics = words.text("topics").unwrap_or_else(|| "t:2".to_owned());
     let context = ShareContext {
@@ -34,7 +36,8 @@ pub(crate) fn heartbeat(words: &Words<'_>) -> GroupRequest {
     GroupRequest::ShareHeartbeat(context, request)
 }
 
-/// Metadata with these topics, at an offset of their own.
+/// Builds a metadata image from a list of topics and partition counts, such as `t:3,u:1`. The image's offset
+/// depends on the number of topics and partitions.
 pub(crate) fn image(topics: &str) -> MetadataImage {
     let mut image = MetadataImage::default();
     for word in topics.split(',').filter(|word| !word.is_empty()) {
@@ -86,24 +89,24 @@ pub(crate) fn described(group: &ShareGroupDescribeResponseDescribedGroup) -> Str
     format!("{} {} epoch={}{members}", group.group_id, group.group_state, group.group_epoch)
 }
 
-/// A record about a share group, if it is one.
+/// Formats a share group's metadata or member record as one line. Returns `None` for any other record.
 pub(crate) fn record(record: &Record) -> Option<String> {
     if record.key.starts_with(&[0, 10]) {
-        let key = ShareGroupMemberMetadataKey::from_versioned_bytes(&record.key).expect("our own").0;
+        let key = ShareGroupMemberMetadataKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
         let (group, member) = (key.group_id, key.member_id);
         let Some(value) = &record.value else {
             return Some(format!("share member {group} {member} deleted"));
         };
-        let value = ShareGroupMemberMetadataValue::from_versioned_bytes(value).expect("our own").0;
+        let value = ShareGroupMemberMetadataValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
         return Some(format!(
             "share member {group} {member} reads={}",
             value.subscribed_topic_names.join("+")
         ));
     }
     if record.key.starts_with(&[0, 11]) {
-        let key = ShareGroupMetadataKey::from_versioned_bytes(&record.key).expect("our own").0;
+        let key = ShareGroupMetadataKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
         let Some(value) = &record.value else { return Some(format!("share group {} deleted", key.group_id)) };
-        let value = ShareGroupMetadataValue::from_versioned_bytes(value).expect("our own").0;
+        let value = ShareGroupMetadataValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
         return Some(format!("share group {} epoch={}", key.group_id, value.epoch));
     }
     None

@@ -1,4 +1,4 @@
-//! Streams groups (KIP-1071).
+//! Tests of streams groups (KIP-1071).
 
 use super::assigned::Stage;
 use super::share_text::image;
@@ -9,7 +9,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::*;
 use std::sync::Arc;
 
-/// A member's next heartbeat.
+/// A simulated member of a streams group, represented by the next heartbeat request that it will send.
 struct Thread(StreamsGroupHeartbeatRequest);
 
 fn topic(name: &str) -> Vec<StreamsTopicInfo> {
@@ -40,6 +40,8 @@ impl Thread {
         })
     }
 
+    /// Sends the heartbeat, and copies the epoch and the assigned tasks from the response into the next
+    /// heartbeat.
     fn beat(&mut self, stage: &mut Stage) -> StreamsAnswer {
         let answer = stage.ask(StreamsHeartbeat(stage.context(), Box::new(self.0.clone())));
         let (told, next) = (answer.response.clone(), &mut self.0);
@@ -52,7 +54,8 @@ impl Thread {
     }
 }
 
-/// Active, standby and warm-up tasks of each, after some heartbeats.
+/// Sends five rounds of heartbeats, and returns each thread's task partitions as `active/standby/warm-up`, with
+/// spaces between threads.
 fn settle(stage: &mut Stage, threads: &mut [Thread]) -> String {
     for turn in 0..5 * threads.len() {
         assert_eq!(threads[turn % threads.len()].beat(stage).response.error_code, ErrorCode::None);
@@ -84,7 +87,8 @@ fn a_task_moves_once_its_copy_is_warm_and_a_standby_takes_over() {
     assert_eq!(settle(&mut stage, &mut threads[1..]), "01//");
 }
 
-/// `b` warms task 1 up. After a fail-over it does not report again, because nothing has changed for it.
+/// Creates a group in which member `b` warms up task 1, and then fails the coordinator over. `b` does not
+/// resend its task offsets to the new coordinator, because they have not changed.
 fn warming_up_in_silence() -> (Stage, [Thread; 2]) {
     let mut stage = Stage::new("t:2,log:2", AssignedGroupConfig::of_streams);
     stage.environment.config.task_offset_interval_ms = 1000;
@@ -118,13 +122,13 @@ fn a_member_that_missed_its_promotion_is_awaited_until_it_drops_its_copy() {
     a.beat(&mut stage);
     let lost = Thread(b.0.clone()).beat(&mut stage).response;
     assert_eq!(lost.active_tasks.unwrap()[0].partitions, [0, 1]);
-    // The changelog no longer fits, so all tasks are revoked.
+    // The changelog's partition count no longer matches the source topic's, so all tasks are revoked.
     stage.environment.image = Arc::new(image("t:3,log:2"));
-    assert_eq!(b.beat(&mut stage).response.member_epoch, lost.member_epoch, "b still names its warm-up task");
+    assert_eq!(b.beat(&mut stage).response.member_epoch, lost.member_epoch, "b still reports its warm-up task");
     assert!(b.beat(&mut stage).response.member_epoch > lost.member_epoch);
 }
 
-/// Threads of one process share the directory of a task's state.
+/// All threads of one process share a task's state directory, so only one of them may own the task in any role.
 #[test]
 fn a_static_member_that_comes_back_in_another_process_waits_for_the_copies_there() {
     let mut stage = Stage::new("t:2,log:2", AssignedGroupConfig::of_streams);

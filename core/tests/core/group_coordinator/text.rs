@@ -1,4 +1,5 @@
-//! Requests from script lines, and outputs as lines.
+//! Parses group coordinator requests from script lines, and formats replies and appended records as script
+//! output.
 
 use super::share_text;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -10,7 +11,7 @@ use highwater_protocol::{ErrorCode, Message, Uuid};
 
 const UUID_HEAD: &str = "-00000000-0000-0000-0000-0000000000";
 
-/// The words of a script line after the command: `key=value` and bare ones.
+/// The arguments that follow the command on a script line: named (`key=value`) and positional.
 #[derive(Debug)]
 pub(crate) struct Words<'a> {
     bare: Vec<&'a str>,
@@ -50,12 +51,14 @@ impl<'a> Words<'a> {
         number.map_or(default, |parsed| parsed.expect("a number"))
     }
 
+    /// Returns the positional arguments after the first, which is the group id.
     fn rest(&self) -> impl Iterator<Item = &'a str> {
         self.bare.iter().skip(1).copied()
     }
 }
 
-/// `a-1` for `a-00000000-0000-0000-0000-000000000001`.
+/// Abbreviates a generated member id: `a-00000000-0000-0000-0000-000000000001` becomes `a-1`. Returns any other
+/// id unchanged.
 pub(crate) fn short_id(id: &str) -> String {
     match id.split_once(UUID_HEAD) {
         Some((name, digits)) => format!("{name}-{}", u8::from_str_radix(digits, 16).expect("two digits")),
@@ -73,7 +76,7 @@ fn long_id(id: &str) -> String {
 }
 
 pub(crate) fn topic_id(name: &str) -> Uuid {
-    // "t" and "t@2" share a name, not an id
+    // "t" and "t@2" have the same topic name but different topic ids.
     let mut id = [0; 16];
     for (to, from) in id.iter_mut().zip(name.bytes()) {
         *to = from;
@@ -85,7 +88,7 @@ fn topic_name(topic: &str) -> String {
     topic.split('@').next().expect("split yields one").to_owned()
 }
 
-/// A consumer's subscription to `t+u`, in version 0.
+/// Encodes a version 0 consumer subscription to `topics`, which are separated by `+`, as in `t+u`.
 pub(crate) fn subscription(topics: &str) -> Bytes {
     let topics = topics.split('+').filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
     let subscription = ConsumerProtocolSubscription { topics, ..Default::default() };
@@ -95,7 +98,8 @@ pub(crate) fn subscription(topics: &str) -> Bytes {
     bytes.freeze()
 }
 
-/// `range:t+u,roundrobin:t`
+/// Parses a list of JoinGroup protocols with their subscriptions, such as `range:t+u,roundrobin:t`. After
+/// `name:!`, the text is used as raw metadata.
 fn protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
     let each = text.split(',').filter(|protocol| !protocol.is_empty()).map(|protocol| {
         let (name, topics) = protocol.split_once(':').unwrap_or((protocol, ""));
@@ -108,7 +112,8 @@ fn protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
     each.collect()
 }
 
-/// Partitions of topics: `t:0,u:1` or with a value each, `t:0:5`.
+/// Parses a list of partitions (`t:0,u:1`), each with an optional offset (`t:0:5`), into
+/// `(topic, partition, offset)`. A missing number is 0.
 fn partitions(text: &str) -> Vec<(String, i32, i64)> {
     let each = text.split(',').map(|word| {
         let mut parts = word.split(':');
@@ -120,7 +125,8 @@ fn partitions(text: &str) -> Vec<(String, i32, i64)> {
     each.collect()
 }
 
-/// The request that a line asks for, or nothing if it is no request. `uuid` is fresh.
+/// Builds the coordinator request for a script command, or returns `None` if the command is not a request.
+/// `uuid` is the last byte of the UUID for a new member's id, and must be unused.
 pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<GroupRequest> {
     let group_id = words.bare(0).to_owned();
     let mut id = [0; 16];
@@ -269,7 +275,7 @@ fn offset_delete(words: &Words<'_>, group_id: String) -> OffsetDeleteRequest {
     OffsetDeleteRequest { group_id, topics: partitions(words.bare(1)).into_iter().map(topic).collect() }
 }
 
-/// A reply on one line.
+/// Formats a coordinator reply as one line of script output.
 pub(crate) fn reply(reply: &GroupReply) -> String {
     match reply {
         GroupReply::JoinGroup(answer) => join_reply(answer),
@@ -326,7 +332,7 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
         | GroupReply::Skip(())
         | GroupReply::Expire(_)
         | GroupReply::StreamsHeartbeat(_)
-        | GroupReply::StreamsDescribe(_) => unreachable!("no script asks for it"),
+        | GroupReply::StreamsDescribe(_) => unreachable!("no script sends this request"),
         GroupReply::ShareHeartbeat(answer) => share_text::reply(answer),
         GroupReply::ShareGroupDescribe(answer) => answer.groups.iter().map(share_text::described).collect(),
         GroupReply::ShareMembers(Ok(members)) | GroupReply::ShareCreate(Ok(members)) => {
@@ -416,16 +422,16 @@ fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// An appended record on one line.
+/// Formats a record that the coordinator appended as one line of script output.
 pub(crate) fn record(record: &Record) -> String {
     if let Some(share) = share_text::record(record) {
         return share;
     }
     let value = record.value.as_ref();
     if record.key.starts_with(&[0, 2]) {
-        let key = GroupMetadataKey::from_versioned_bytes(&record.key).expect("our own").0;
+        let key = GroupMetadataKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
         let Some(value) = value else { return format!("group {} deleted", key.group) };
-        let group = GroupMetadataValue::from_versioned_bytes(value).expect("our own").0;
+        let group = GroupMetadataValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
         let member = |m: &MemberMetadata| format!(" {}:{:?}", short_id(&m.member_id), text(&m.assignment));
         let members: String = group.members.iter().map(member).collect();
         let leader = group.leader.as_deref().map_or("-".to_owned(), short_id);
@@ -436,12 +442,12 @@ pub(crate) fn record(record: &Record) -> String {
             group.protocol.as_deref().unwrap_or("-")
         );
     }
-    let key = OffsetCommitKey::from_versioned_bytes(&record.key).expect("our own").0;
+    let key = OffsetCommitKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
     let name = format!("offset {} {}:{}", key.group, key.topic, key.partition);
     match value {
         None => format!("{name} deleted"),
         Some(value) => {
-            let offset = OffsetCommitValue::from_versioned_bytes(value).expect("our own").0;
+            let offset = OffsetCommitValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
             format!("{name} at {}", offset.offset)
         }
     }

@@ -1,29 +1,39 @@
-//! What may happen to a quorum: deliveries, losses, duplicates, deadlines, crashes and lost flushes.
+//! Random actions on a test quorum for property tests: message delivery, loss and duplication, timeouts,
+//! crashes, disk completions and voter changes.
 
 use super::cluster::{Cluster, key};
 use highwater_core::ids::BrokerId;
 use proptest::prelude::*;
 use std::time::Duration;
 
-/// What can happen. Numbers choose among what is there.
+/// One step or fault that a property test applies to the quorum. Unless a variant says otherwise, each `u8`
+/// selects a node or an in-flight message, modulo their count.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Act {
     Deliver(u8),
+    /// Delivers the `n % 8` oldest in-flight messages.
     DeliverMany(u8),
     Duplicate(u8),
     Drop(u8),
     TimeOut(u8),
     FinishFlush(u8),
     FinishVote(u8),
+    /// Crashes a node. The flag is true for a power loss, which discards unflushed records.
     Crash(u8, bool),
     Restart(u8),
+    /// Proposes a record, usually at the leader and sometimes at an arbitrary node.
     Propose(u8),
     Snapshot(u8),
     LinkDown(u8, u8),
     LinkUp(u8, u8),
+    /// Drops all messages from the first node to the second until the next `Heal`.
     Cut(u8, u8),
     Heal,
+    /// Requests that the second node becomes a voter. The request goes to the leader, or to the first node if
+    /// there is no leader.
     AddVoter(u8, u8),
+    /// Requests the removal of the second node as a voter. The request goes to the leader, or to the first node
+    /// if there is no leader.
     RemoveVoter(u8, u8),
 }
 
@@ -55,6 +65,7 @@ fn id(cluster: &Cluster, n: u8) -> BrokerId {
     BrokerId(i32::from(n) % count + 1)
 }
 
+/// Applies `action` to the cluster. `value` is the record value if the action is a proposal.
 pub(crate) fn carry_out(cluster: &mut Cluster, act: Act, value: u64) {
     let at = |cluster: &Cluster, n: u8| match cluster.network.len() {
         0 => None,

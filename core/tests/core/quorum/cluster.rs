@@ -1,8 +1,10 @@
-//! A cluster of quorum machines without clock, network or disk of its own: whoever holds it decides what is delivered,
-//! lost, doubled or delayed, when deadlines pass, who crashes, and what of a log outlives a power cut.
+//! A test cluster of quorum state machines with a simulated clock, network and disks. The test decides which
+//! messages are delivered, lost, duplicated or delayed, when timeouts fire, which nodes crash, and which
+//! records survive a power loss.
 //!
-//! [`Cluster::check`] holds O39 after every step: election safety, one vote per epoch, log matching, leader
-//! completeness, state-machine safety, commits held durably by a majority, one uncommitted change of voters.
+//! After every step, [`QuorumCluster::check_invariants`] asserts O39: election safety, one vote per epoch, log
+//! matching, leader completeness, state machine safety, durability of committed records on a majority, and at
+//! most one uncommitted voter change.
 
 use bytes::Bytes;
 use highwater_core::batch::{Builder, Codec, crc32c};
@@ -18,17 +20,18 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
-/// Messages on their way; more are lost.
+/// The maximum number of in-flight messages. When the limit is exceeded, the network drops the oldest message.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// A batch and the hash of everything up to and including it.
+/// A batch in a test node's log, with a hash of the log up to and including this batch.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Stored {
     pub(crate) batch: LogBatch,
     pub(crate) prefix: u32,
 }
 
-/// A snapshot: where it ends, what the log before it was, and who voted.
+/// A test node's snapshot: its end offset and epoch, the hash of the log that it replaces, and the voter set at
+/// its end.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Snapshot {
     pub(crate) id: SnapshotId,
@@ -36,7 +39,8 @@ pub(crate) struct Snapshot {
     pub(crate) voters: VoterSet,
 }
 
-/// What survives a crash; of the log only the flushed part survives a power cut.
+/// A test node's persistent state. All of it survives a process crash; a power loss discards the unflushed part
+/// of the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) log: Vec<Stored>,
@@ -55,7 +59,8 @@ impl Disk {
         self.log.last().map_or(self.start().end, |last| last.batch.header.next_offset())
     }
 
-    /// The hash of the log before `end`, if the disk can tell.
+    /// Returns the hash of the log before offset `end`, or `None` if `end` is neither the log start nor the end
+    /// of a stored batch.
     pub(crate) fn prefix_at(&self, end: Offset) -> Option<u32> {
         if end == self.start().end {
             return Some(self.snapshot.as_ref().map_or(0, |snapshot| snapshot.prefix));
@@ -65,29 +70,31 @@ impl Disk {
 
     fn append(&mut self, batch: LogBatch) {
         assert_eq!(batch.header.base_offset, self.end(), "a log has no gaps");
-        let before = self.prefix_at(self.end()).expect("the end is known");
+        let before = self.prefix_at(self.end()).expect("the log end has a hash");
         let prefix = crc32c(&[&before.to_be_bytes()[..], &batch.bytes[..]].concat());
         self.log.push(Stored { batch, prefix });
     }
 
     fn truncate(&mut self, to: Offset) {
         self.log.retain(|stored| stored.batch.header.base_offset < to);
-        assert_eq!(self.end(), to, "a cut is at a batch boundary");
+        assert_eq!(self.end(), to, "a truncation ends at a batch boundary");
         self.flushed = self.flushed.min(to);
     }
 
-    /// Everything that was not flushed is gone.
+    /// Discards all batches that were not flushed, as a power loss does.
     fn lose_unflushed(&mut self) {
         let flushed = self.flushed;
         self.log.retain(|stored| stored.batch.header.next_offset() <= flushed);
     }
 
+    /// Rebuilds the voter history from the snapshot and the log. The flag is true if either of them contains a
+    /// voter set.
     fn voters(&self, bootstrap: &VoterSet) -> (VoterHistory, bool) {
         let base = self.snapshot.as_ref().map_or(bootstrap, |snapshot| &snapshot.voters);
         let mut history = VoterHistory::new(base.clone());
         let mut has_record = self.snapshot.is_some();
         for stored in self.log.iter().filter(|stored| stored.batch.header.attributes.is_control()) {
-            for (offset, record) in control_records(&stored.batch.bytes).expect("a machine wrote it") {
+            for (offset, record) in control_records(&stored.batch.bytes).expect("the quorum wrote valid control records") {
                 if let ControlRecord::Voters(voters) = record {
                     history.push(offset, voters);
                     has_record = true;
@@ -102,7 +109,7 @@ impl Disk {
         for stored in &self.log {
             assert!(
                 epochs.assign(stored.batch.header.leader_epoch, stored.batch.header.base_offset),
-                "epochs rise along a log"
+                "leader epochs increase along the log"
             );
         }
         let (voters, has_voters_record) = self.voters(bootstrap);
@@ -113,18 +120,20 @@ impl Disk {
     }
 }
 
-/// One replica and its shell.
+/// One quorum replica in the test cluster: its state machine, its disk, and the state of its simulated shell.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) key: ReplicaKey,
     pub(crate) disk: Disk,
+    /// The state machine, or `None` while the node is down.
     pub(crate) machine: Option<Quorum>,
-    /// A sync that has begun: it will cover what was there then.
+    /// The log end offset at the start of the flush in progress, or `None` if there is none. The flush covers
+    /// only records before this offset.
     pub(crate) flushing: Option<Offset>,
-    /// A vote that is being stored.
+    /// The vote record that is being written to disk, if any.
     pub(crate) voting: Option<VoteRecord>,
     pub(crate) committed: Offset,
-    /// The snapshot that is being fetched.
+    /// The bytes received so far of the snapshot that this node is fetching.
     part: Vec<u8>,
     now: Now,
     pub(crate) bootstrap: VoterSet,
@@ -132,7 +141,7 @@ pub(crate) struct Node {
     pub(crate) answers: Vec<(Token, Result<(), VoterChangeError>)>,
 }
 
-/// A message on its way.
+/// A quorum message that has been sent but not yet delivered.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Packet {
     pub(crate) from: ReplicaKey,
@@ -141,24 +150,25 @@ pub(crate) struct Packet {
     pub(crate) payload: Bytes,
 }
 
-/// What must hold over all nodes and all time.
+/// The history of leaders, votes and log contents across all nodes and restarts. The invariant checks compare
+/// each node with this history.
 #[derive(Debug, Default)]
 struct Truth {
     leaders: SortedMap<LeaderEpoch, ReplicaKey>,
     votes: SortedMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
-    /// By end and epoch of a batch: the hash of the log up to it.
+    /// The hash of the log up to and including each batch, keyed by the batch's end offset and leader epoch.
     prefixes: SortedMap<(Offset, LeaderEpoch), u32>,
-    /// By the end of each committed batch.
+    /// The hash of the log up to and including each committed batch, keyed by the batch's end offset.
     committed: SortedMap<Offset, u32>,
 }
 
-/// All of it.
+/// The nodes, network and clock of a simulated quorum, which a test drives one step at a time.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) nodes: SortedMap<BrokerId, Node>,
     pub(crate) network: Vec<Packet>,
     pub(crate) now: Instant,
-    /// Cut links, as (from, to).
+    /// The directed links, as `(from, to)`, on which all messages are dropped.
     pub(crate) cut: highwater_core::sorted::SortedSet<(BrokerId, BrokerId)>,
     truth: Truth,
     restarts: u64,
@@ -178,13 +188,14 @@ pub(crate) fn voters(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     )
 }
 
-/// Voters by ids alone, as `--initial-controllers` without directories gives them.
+/// Builds a voter set without directory ids, as `--initial-controllers` does when it lists no directories.
 pub(crate) fn voters_by_id(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     VoterSet::new(ids.into_iter().map(|id| (BrokerId(id), Voter::default())))
 }
 
 impl Cluster {
-    /// So many voters, and `observers` more nodes.
+    /// Starts a cluster of `voter_count` voters and `observers` observers. Node ids start at 1, with the voters
+    /// first.
     pub(crate) fn new(voter_count: i32, observers: i32, seed: u64) -> Self {
         Self::with(voters(1..=voter_count), voter_count + observers, seed)
     }
@@ -206,7 +217,7 @@ impl Cluster {
         cluster
     }
 
-    /// A node with an empty disk, which starts at once.
+    /// Adds a node with an empty disk, and starts it immediately.
     pub(crate) fn add_node(&mut self, key: ReplicaKey, bootstrap: VoterSet) {
         let node = Node {
             key,
@@ -237,10 +248,10 @@ impl Cluster {
     }
 
     pub(crate) fn machine(&self, id: i32) -> &Quorum {
-        self.node(id).machine.as_ref().expect("the node runs")
+        self.node(id).machine.as_ref().expect("the node is running")
     }
 
-    /// The running node that leads the newest epoch.
+    /// Returns the id of the running leader with the highest epoch, or `None` if no running node is a leader.
     pub(crate) fn leader(&self) -> Option<i32> {
         let leaders = self.nodes.values().filter_map(|node| {
             let machine = node.machine.as_ref()?;
@@ -254,7 +265,7 @@ impl Cluster {
         self.step(id, |machine, out| machine.handle(now, input, out));
     }
 
-    /// Lets the node's next deadline pass, and time with it.
+    /// Advances the cluster's clock to the next deadline of node `id`, and fires that timeout.
     pub(crate) fn time_out(&mut self, id: BrokerId) {
         let due = self.nodes[&id].machine.as_ref().and_then(Machine::next_timeout);
         let Some(due) = due else { return };
@@ -289,13 +300,13 @@ impl Cluster {
         self.check(id);
     }
 
-    /// Delivers the message at this place of the network.
+    /// Delivers the in-flight message at `index`, and removes it from the network.
     pub(crate) fn deliver(&mut self, at: usize) {
         let packet = self.network.remove(at);
         self.hand_in(packet);
     }
 
-    /// Delivers it and leaves it on its way.
+    /// Delivers a copy of the in-flight message at `index`. The original remains in flight.
     pub(crate) fn duplicate(&mut self, at: usize) {
         let packet = self.network[at].clone();
         self.hand_in(packet);
@@ -308,7 +319,7 @@ impl Cluster {
         }
     }
 
-    /// The sync that was begun ends well.
+    /// Completes the pending log flush of node `id`, if any, and notifies its state machine.
     pub(crate) fn finish_flush(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
         let Some(through) = node.flushing.take() else { return };
@@ -317,6 +328,7 @@ impl Cluster {
         self.input(id, Input::Flushed { through });
     }
 
+    /// Completes the pending vote write of node `id`, if any, and notifies its state machine.
     pub(crate) fn finish_vote(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
         let Some(vote) = node.voting.take() else { return };
@@ -324,7 +336,7 @@ impl Cluster {
         self.input(id, Input::VoteStored(vote));
     }
 
-    /// The process dies; with a power cut what was not synced dies too.
+    /// Crashes node `id`. If `is_power_loss` is true, the node also loses its unflushed records.
     pub(crate) fn crash(&mut self, id: BrokerId, is_power_cut: bool) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
         node.machine = None;
@@ -336,7 +348,8 @@ impl Cluster {
         node.committed = node.disk.start().end;
     }
 
-    /// The disk is lost, and replaced by another under the same id.
+    /// Replaces the disk of node `id` with an empty one, and restarts the node with the same node id and a new
+    /// directory id.
     pub(crate) fn wipe(&mut self, id: BrokerId, directory: u8, bootstrap: VoterSet) {
         self.crash(id, true);
         self.nodes.remove(&id);
@@ -355,7 +368,8 @@ impl Cluster {
         }
     }
 
-    /// The leader appends a record; false if this node does not lead.
+    /// Proposes a record that contains `value` at node `id`. Returns false, and does nothing, if the node is
+    /// not the active leader.
     pub(crate) fn propose(&mut self, id: BrokerId, value: u64) -> bool {
         let is_active = self.nodes[&id].machine.as_ref().is_some_and(Quorum::is_active);
         if is_active {
@@ -371,12 +385,14 @@ impl Cluster {
         Token(self.tokens)
     }
 
-    /// Adds a voter that has caught up.
+    /// Requests that node `target` adds `key` as a voter, which must have caught up already. Returns the token
+    /// that identifies the result.
     pub(crate) fn add_voter(&mut self, at: BrokerId, key: ReplicaKey) -> Token {
         self.add_voter_within(at, key, Duration::ZERO)
     }
 
-    /// Adds a voter that may take so long to catch up.
+    /// Requests that node `target` adds `key` as a voter, and allows the new voter up to `wait` to catch up.
+    /// Returns the token that identifies the result.
     pub(crate) fn add_voter_within(&mut self, at: BrokerId, key: ReplicaKey, wait: Duration) -> Token {
         let token = self.token();
         let voter = Voter { directory_id: key.directory_id, endpoints: Vec::new() };
@@ -390,7 +406,8 @@ impl Cluster {
         token
     }
 
-    /// The shell takes a snapshot of what is committed.
+    /// Replaces the committed part of the log of node `id` with a snapshot, as the shell does, and notifies the
+    /// state machine.
     pub(crate) fn take_snapshot(&mut self, id: BrokerId) {
         let node = &self.nodes[&id];
         let Some(machine) = &node.machine else { return };
@@ -407,7 +424,7 @@ impl Cluster {
         self.input(id, Input::SnapshotTaken(id_of));
     }
 
-    /// Everything happens promptly and nothing fails for so long.
+    /// Runs the cluster for `duration` of simulated time, without delays or new faults.
     pub(crate) fn run(&mut self, time: Duration) {
         let until = self.now + time;
         for _ in 0..200_000 {
@@ -424,10 +441,11 @@ impl Cluster {
                 }
             }
         }
-        panic!("the machines spin: {:?}", self.nodes.values().map(|n| &n.machine).collect::<Vec<_>>());
+        panic!("the state machines are in a busy loop: {:?}", self.nodes.values().map(|n| &n.machine).collect::<Vec<_>>());
     }
 
-    /// Delivers, syncs and stores until nothing is under way.
+    /// Delivers messages and completes log flushes and vote writes until nothing is pending. The clock does not
+    /// advance.
     pub(crate) fn settle(&mut self) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for _ in 0..100_000 {
@@ -444,10 +462,10 @@ impl Cluster {
                 return;
             }
         }
-        panic!("messages never end");
+        panic!("the nodes never stop sending messages");
     }
 
-    /// As [`Cluster::settle`], but no log is synced.
+    /// Like [`QuorumCluster::settle`], but does not complete log flushes.
     pub(crate) fn settle_unsynced(&mut self) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for _ in 0..100_000 {
@@ -462,10 +480,10 @@ impl Cluster {
                 self.finish_vote(*id);
             }
         }
-        panic!("messages never end");
+        panic!("the nodes never stop sending messages");
     }
 
-    /// What the node says about an election of its own.
+    /// Records the vote in the ground truth if `message` grants one. Pre-votes are ignored.
     fn note_sent(&mut self, from: ReplicaKey, to: BrokerId, message: &Message) {
         if let Message::VoteReply(reply) = message
             && reply.is_granted
@@ -481,13 +499,14 @@ impl Cluster {
         assert_eq!(given, to, "{from} votes once in epoch {epoch}");
     }
 
-    /// O39 as far as the last step of `id` can have broken it.
+    /// Asserts the invariants of O39 that the last step of node `id` could have violated.
     fn check(&mut self, id: BrokerId) {
         let node = &self.nodes[&id];
         let Some(machine) = &node.machine else { return };
         machine.assert_invariants();
-        assert_eq!(machine.log_end(), node.disk.end(), "the machine knows its log");
-        // What a sole voter has not flushed it shows nobody: after a power cut it may write it anew.
+        assert_eq!(machine.log_end(), node.disk.end(), "the state machine's log end matches the disk");
+        // A sole voter exposes only flushed records, because after a power loss it may write different records
+        // at the unflushed offsets.
         let shown = if machine.voters().is_sole(node.key) { node.disk.flushed } else { node.disk.end() };
         let is_shown = |stored: &&Stored| stored.batch.header.next_offset() <= shown;
         for stored in node.disk.log.iter().filter(is_shown) {
@@ -505,41 +524,41 @@ impl Cluster {
 
     fn check_leader(&self, id: BrokerId) {
         let node = &self.nodes[&id];
-        let machine = node.machine.as_ref().expect("it was there");
+        let machine = node.machine.as_ref().expect("the caller checked that the node is running");
         let newest = self.truth.leaders.last_key_value().map(|(epoch, _)| *epoch);
         if newest == Some(machine.epoch()) {
             for (end, prefix) in self.truth.committed.range(node.disk.start().end..) {
                 assert_eq!(
                     node.disk.prefix_at(*end),
                     Some(*prefix),
-                    "leader {id} has what is committed at {end}"
+                    "leader {id} has the committed log up to {end}"
                 );
             }
         }
-        // A leader that was restarted hears only later how much is committed.
+        // After a restart, a leader's high watermark can lag behind the true commit offset.
         let known = self.truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
         let high_watermark = machine.high_watermark().max(known);
         let (mut rest, _) = node.disk.voters(&node.bootstrap);
         let mut changes = 0;
         while rest.changed_at().is_some_and(|at| at >= high_watermark) {
-            rest.truncate(rest.changed_at().expect("it was there"));
+            rest.truncate(rest.changed_at().expect("the loop condition checked it"));
             changes += 1;
         }
-        assert!(changes <= 1, "at most one change of voters is uncommitted on leader {id}");
+        assert!(changes <= 1, "at most one voter change is uncommitted on leader {id}");
     }
 
     fn check_committed(&mut self, id: BrokerId) {
         let node = &self.nodes[&id];
-        let machine = node.machine.as_ref().expect("it was there");
+        let machine = node.machine.as_ref().expect("the caller checked that the node is running");
         let through = machine.high_watermark();
-        assert_eq!(node.committed, through, "every commit is told");
+        assert_eq!(node.committed, through, "every commit is reported as an effect");
         let prefix = node.disk.prefix_at(through);
         assert!(prefix.is_some(), "commits end at batch boundaries");
         for (end, known) in self.truth.committed.range(node.disk.start().end..=through) {
             assert_eq!(
                 node.disk.prefix_at(*end),
                 Some(*known),
-                "what is committed at {end} is so on {id} too"
+                "node {id} has the committed log up to {end}"
             );
         }
         let newest = self.truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
@@ -547,7 +566,8 @@ impl Cluster {
             return;
         }
         assert!(matches!(machine.role(), Role::Leader(_) | Role::Resigned { .. }), "a leader commits first");
-        // The newest voters decide, committed or not, on what lies before their record too.
+        // The latest voter set determines the majority, even if it is uncommitted and even for records that
+        // precede it.
         let applicable = machine.voters();
         let holds = |key: &ReplicaKey| {
             let other = self.nodes.get(&key.id).filter(|other| other.key == *key);
@@ -561,7 +581,7 @@ impl Cluster {
                 format!("{} {log:?} {:?}", n.key.id, n.machine)
             };
             let nodes: Vec<String> = self.nodes.values().map(state).collect();
-            panic!("{holders} of {applicable} hold {through} durably:\n{}", nodes.join("\n"));
+            panic!("{holders} of {applicable} have flushed up to {through}:\n{}", nodes.join("\n"));
         }
         for stored in &node.disk.log {
             let end = stored.batch.header.next_offset();
@@ -577,11 +597,11 @@ impl Node {
         match effect {
             Effect::Send { to, message } => sent.push((to, message, Bytes::new())),
             Effect::SendRecords { to, reply, from, until } => {
-                assert!(matches!(reply.outcome, FetchOutcome::Records { .. }), "records answer a fetch");
+                assert!(matches!(reply.outcome, FetchOutcome::Records { .. }), "records are sent only in a successful fetch reply");
                 let batches = self.disk.log.iter().map(|stored| &stored.batch);
                 let batches =
                     batches.filter(|b| b.header.base_offset >= from && b.header.base_offset < until);
-                // Small frames, so that a follower needs several.
+                // Send at most two batches per reply, so that a follower needs several fetches.
                 let records: Vec<u8> = batches.take(2).flat_map(|batch| batch.bytes.to_vec()).collect();
                 sent.push((to, Message::FetchReply(reply), records.into()));
             }
@@ -608,7 +628,7 @@ impl Node {
             Effect::Flush => self.flushing = Some(self.disk.end()),
             Effect::StoreVote(vote) => self.voting = Some(vote),
             Effect::Committed { through } => {
-                assert!(through > self.committed, "commits move on");
+                assert!(through > self.committed, "the commit offset increases");
                 self.committed = through;
             }
             Effect::VoterChange { token, result } => self.answers.push((token, result)),
@@ -617,14 +637,14 @@ impl Node {
         }
     }
 
-    /// Loading is prompt here: what the machine says to it is carried out within the same step.
+    /// Installs the fetched snapshot without delay, and applies the resulting effects within the same step.
     fn install(&mut self, id: SnapshotId, sent: &mut Vec<(BrokerId, Message, Bytes)>) {
         let snapshot = decode_snapshot(&self.part);
-        assert_eq!(snapshot.id, id, "the snapshot that was asked for");
+        assert_eq!(snapshot.id, id, "the fetched snapshot is the requested one");
         let now = self.now;
         let mut out = Outbox::new();
         let input = Input::SnapshotInstalled { id, voters: Some(snapshot.voters.clone()) };
-        self.machine.as_mut().expect("it asked").handle(now, input, &mut out);
+        self.machine.as_mut().expect("the node is running").handle(now, input, &mut out);
         let effects: Vec<Effect> = out.drain().collect();
         if effects.contains(&Effect::Reset(id)) {
             self.disk.log.clear();
@@ -642,6 +662,6 @@ fn encode_snapshot(snapshot: &Snapshot) -> Vec<u8> {
 }
 
 fn decode_snapshot(bytes: &[u8]) -> Snapshot {
-    let (id, prefix, voters) = postcard::from_bytes(bytes).expect("all pieces are there");
+    let (id, prefix, voters) = postcard::from_bytes(bytes).expect("the snapshot is complete");
     Snapshot { id, prefix, voters }
 }

@@ -1,4 +1,5 @@
-//! Messages that a replica must refuse, handed to it one by one. Several of them come only from a broken peer.
+//! Tests that pass individual messages to a quorum replica and check that it rejects the stale or invalid ones.
+//! Only a faulty peer would send some of these messages.
 
 use super::cluster::{Cluster, Packet, key, voters};
 use bytes::Bytes;
@@ -12,12 +13,12 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Three voters that agree on a leader and on their logs.
+/// A quorum of three voters with an elected leader and identical logs.
 struct Led {
     cluster: Cluster,
     leader: i32,
     follower: i32,
-    /// The other follower.
+    /// The node id of the voter that is neither `leader` nor `follower`.
     third: i32,
     epoch: LeaderEpoch,
     end: Offset,
@@ -27,7 +28,7 @@ impl Led {
     fn new() -> Self {
         let mut cluster = Cluster::new(3, 0, 17);
         cluster.run(SECOND * 5);
-        let leader = cluster.leader().expect("somebody leads");
+        let leader = cluster.leader().expect("a leader is elected");
         let follower = leader % 3 + 1;
         let epoch = cluster.machine(leader).epoch();
         let end = cluster.machine(leader).log_end();
@@ -42,7 +43,8 @@ impl Led {
         self.cluster.input(BrokerId(to), Input::Received { from: key(from), message, payload: Bytes::new() });
     }
 
-    /// A request for the follower's vote in the next epoch, with a log like its own.
+    /// Builds a request for the follower's vote in the next epoch, from a candidate whose log equals the
+    /// follower's.
     fn candidacy(&self) -> VoteRequest {
         let to = key(self.follower).directory_id;
         VoteRequest {
@@ -54,6 +56,7 @@ impl Led {
         }
     }
 
+    /// Sends `request` from `candidate` to the follower, and returns whether the follower grants its vote.
     fn is_granted(&mut self, candidate: i32, request: VoteRequest) -> bool {
         self.cluster.network.clear();
         self.send(candidate, self.follower, Message::Vote(request));
@@ -62,10 +65,11 @@ impl Led {
             Message::VoteReply(reply) => Some(reply.is_granted),
             _ => None,
         };
-        self.cluster.network.iter().find_map(verdict).expect("every request is answered")
+        self.cluster.network.iter().find_map(verdict).expect("every vote request gets a reply")
     }
 
-    /// The leader appends a record. This is its answer to the follower's fetch, which has not arrived yet.
+    /// Appends a record at the leader, and returns the resulting fetch reply and its payload without delivering
+    /// them to the follower.
     fn next_answer(&mut self) -> (FetchReply, Bytes) {
         assert!(self.cluster.propose(BrokerId(self.leader), 1));
         let answer = |packet: &Packet| match &packet.message {
@@ -74,16 +78,17 @@ impl Led {
             }
             _ => None,
         };
-        self.cluster.network.iter().find_map(answer).expect("the follower's fetch was waiting")
+        self.cluster.network.iter().find_map(answer).expect("the follower's fetch was pending at the leader")
     }
 
-    /// What the follower wants done after a message of the leader. Nothing of it is carried out.
+    /// Passes a message from the leader to the follower, and returns the follower's effects without applying
+    /// them.
     fn effects_of(&mut self, message: Message, payload: Bytes) -> Vec<Effect> {
         let now = self.cluster.now();
-        let node = self.cluster.nodes.get_mut(&BrokerId(self.follower)).expect("it exists");
+        let node = self.cluster.nodes.get_mut(&BrokerId(self.follower)).expect("the follower exists");
         let input = Input::Received { from: key(self.leader), message, payload };
         let mut out = Outbox::new();
-        node.machine.as_mut().expect("it runs").handle(now, input, &mut out);
+        node.machine.as_mut().expect("the follower is running").handle(now, input, &mut out);
         out.drain().collect()
     }
 
@@ -97,7 +102,7 @@ pub(crate) fn a_voter_votes_for_one_candidate_in_an_epoch() {
     let mut led = Led::new();
     assert!(led.is_granted(led.third, led.candidacy()));
     assert!(!led.is_granted(led.leader, led.candidacy()));
-    assert!(led.is_granted(led.third, led.candidacy()), "the first answer may have been lost");
+    assert!(led.is_granted(led.third, led.candidacy()), "the first reply may have been lost");
 }
 
 #[test]
@@ -139,7 +144,7 @@ pub(crate) fn a_granted_vote_counts_only_in_the_poll_that_asked_for_it() {
     led.send(led.third, led.follower, pre_vote(led.epoch.next()));
     assert!(
         matches!(led.cluster.machine(led.follower).role(), Role::Candidate(_)),
-        "a pre-vote elects nobody"
+        "a pre-vote cannot elect a leader"
     );
 }
 
@@ -191,9 +196,9 @@ pub(crate) fn a_batch_that_leaves_a_gap_is_not_appended() {
     let mut led = Led::new();
     let (reply, _) = led.next_answer();
     assert!(led.cluster.propose(BrokerId(led.leader), 2));
-    let second = led.cluster.node(led.leader).disk.log.last().expect("it has two more").batch.bytes.clone();
+    let second = led.cluster.node(led.leader).disk.log.last().expect("the leader appended two batches").batch.bytes.clone();
     let effects = led.effects_of(Message::FetchReply(reply), second);
-    assert_eq!(effects, [Effect::Log(Event::BadRecords(key(led.leader)))], "an operator is told");
+    assert_eq!(effects, [Effect::Log(Event::BadRecords(key(led.leader)))], "the invalid batch is logged");
 }
 
 #[test]
@@ -251,7 +256,7 @@ fn a_voter_that_knows_no_leader_asks_for_one_before_it_campaigns() {
 fn a_follower_that_has_cut_a_whole_epoch_fetches_at_once_and_forgets_that_epoch() {
     let mut led = Led::new();
     let (old, new) = (BrokerId(led.third), led.leader);
-    // Node `third` leads an epoch in which nothing is committed.
+    // Make `other_follower` the leader of an epoch in which no record is committed.
     led.cluster.input(BrokerId(led.follower), Input::LinkDown(BrokerId(new)));
     led.cluster.crash(BrokerId(new), false);
     while led.cluster.leader() != Some(old.0) {
@@ -272,7 +277,7 @@ fn a_follower_that_has_cut_a_whole_epoch_fetches_at_once_and_forgets_that_epoch(
         led.cluster.finish_flush(old);
         let fetch =
             |packet: Packet| if let Message::Fetch(fetch) = packet.message { Some(fetch) } else { None };
-        led.cluster.network.drain(..).find_map(fetch).expect("it fetches")
+        led.cluster.network.drain(..).find_map(fetch).expect("the old leader sends a fetch")
     };
     let correlation = next_fetch(&mut led).correlation;
     let outcome = FetchOutcome::Diverging { epoch: led.epoch, end: led.end };
@@ -286,7 +291,7 @@ fn a_follower_that_has_cut_a_whole_epoch_fetches_at_once_and_forgets_that_epoch(
 
     let candidate = std::mem::replace(&mut led.follower, old.0);
     let request = VoteRequest { epoch: epoch.next(), ..led.candidacy() };
-    assert!(led.is_granted(candidate, request), "its log is no newer than the candidate's any more");
+    assert!(led.is_granted(candidate, request), "the truncated log is no longer newer than the candidate's");
 }
 
 #[test]

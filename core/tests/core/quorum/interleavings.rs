@@ -1,5 +1,6 @@
-//! Arbitrary interleavings of deliveries, losses, duplicates, deadlines, crashes and lost flushes: O39 after each step,
-//! and after the faults stop the quorum finds a leader and commits.
+//! Property tests that apply random interleavings of message deliveries, losses, duplicates, timeouts, crashes
+//! and lost flushes to a quorum. O39 must hold after each step, and once the faults stop the quorum must elect
+//! a leader and commit.
 
 use super::acts::{Act, act, carry_out};
 use super::cluster::Cluster;
@@ -12,23 +13,23 @@ fn run(mut cluster: Cluster, acts: &[Act]) {
     for (value, act) in acts.iter().enumerate() {
         carry_out(&mut cluster, *act, value as u64);
     }
-    // The faults stop.
+    // Stop all faults, and check that the quorum recovers.
     cluster.cut.clear();
     for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
         cluster.restart(id);
     }
     cluster.run(Duration::from_secs(30));
-    let leader = cluster.leader().expect("somebody leads");
-    assert!(cluster.propose(BrokerId(leader), u64::MAX), "and is active");
+    let leader = cluster.leader().expect("a leader is elected");
+    assert!(cluster.propose(BrokerId(leader), u64::MAX), "the leader is active");
     cluster.run(Duration::from_secs(5));
     let end = cluster.machine(leader).log_end();
     for node in cluster.nodes.values() {
-        assert_eq!(node.committed, end, "everything is committed everywhere, on {} too", node.key);
+        assert_eq!(node.committed, end, "node {} has committed the entire log", node.key);
     }
 }
 
 fn cases(default: u32) -> ProptestConfig {
-    // More by hand: PROPTEST_CASES=20000.
+    // To run more cases, set for example PROPTEST_CASES=20000.
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(default);
     ProptestConfig { cases, max_shrink_iters: 20_000, failure_persistence: None, ..ProptestConfig::default() }
 }

@@ -1,4 +1,7 @@
-// The proofs of guards (sim/tests/guards/) compile this module, too, and need no more than they name.
+//! Tests of the metadata quorum's Raft state machine. They run on the simulated cluster in `cluster.rs`.
+
+// The guard proofs (sim/tests/guards/) also compile this module. `cfg(not(sim))` excludes the submodules that
+// they do not use.
 #[cfg(not(sim))]
 pub(crate) mod acts;
 pub(crate) mod cluster;

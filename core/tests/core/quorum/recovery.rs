@@ -1,4 +1,5 @@
-//! A quorum that an operator has recovered from one replica, and the members of the lost one that come back.
+//! Tests of a quorum that an operator has recovered from a single surviving replica, and of voters of the lost
+//! quorum that restart afterwards.
 
 use super::cluster::{Cluster, Disk, Snapshot, key, voters};
 use highwater_core::ids::{BrokerId, LeaderEpoch};
@@ -8,10 +9,11 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn epoch_of_survivor(id: i32) -> LeaderEpoch {
-    recovery_epoch(LeaderEpoch(9), BrokerId(id)).expect("there are epochs left")
+    recovery_epoch(LeaderEpoch(9), BrokerId(id)).expect("the epoch does not overflow")
 }
 
-/// Three voters that have all stopped, of which node 1 runs again as the only voter of a new quorum.
+/// Creates a cluster in which all three voters crashed, and node 1 was then recovered as the sole voter of a
+/// new quorum. Nodes 2 and 3 remain down.
 fn recovered() -> Cluster {
     let mut cluster = Cluster::new(3, 0, 13);
     cluster.run(SECOND * 5);
@@ -50,7 +52,7 @@ pub(crate) fn old_voters_that_have_heard_of_a_recovery_elect_nobody() {
         cluster.restart(BrokerId(id));
         cluster.input(BrokerId(1), Input::LinkUp(BrokerId(id)));
     }
-    // They hear of the new epoch, and the survivor dies before they have any of its log.
+    // The old voters learn the recovery epoch, but the survivor crashes before they replicate any of its log.
     cluster.crash(BrokerId(1), false);
     cluster.run(SECOND * 20);
     assert_eq!(cluster.leader(), None);
@@ -59,14 +61,14 @@ pub(crate) fn old_voters_that_have_heard_of_a_recovery_elect_nobody() {
         cluster.restart(BrokerId(id));
     }
     cluster.run(SECOND * 20);
-    assert_eq!(cluster.leader(), None, "a restart does not bring their votes back");
+    assert_eq!(cluster.leader(), None, "a restart does not restore their right to vote");
 }
 
 #[test]
 fn a_replica_whose_stored_vote_is_gone_follows_the_leader_of_its_last_epoch() {
     let mut cluster = Cluster::new(3, 1, 13);
     cluster.run(SECOND * 5);
-    let leader = cluster.leader().expect("somebody leads");
+    let leader = cluster.leader().expect("a leader is elected");
     cluster.crash(BrokerId(4), false);
     cluster.nodes.get_mut(&BrokerId(4)).expect("four nodes").disk.vote = None;
     assert!(cluster.propose(BrokerId(leader), 7));
@@ -85,7 +87,7 @@ pub(crate) fn a_second_recovery_of_the_same_quorum_does_not_supersede_the_first(
     };
     cluster.input(BrokerId(1), announce(epoch_of_survivor(2)));
     assert!(cluster.machine(1).is_active());
-    let descendant = recovery_epoch(cluster.machine(1).epoch(), BrokerId(2)).expect("there are epochs left");
+    let descendant = recovery_epoch(cluster.machine(1).epoch(), BrokerId(2)).expect("the epoch does not overflow");
     cluster.input(BrokerId(1), announce(descendant));
-    assert!(cluster.machine(1).is_superseded(), "a later recovery does");
+    assert!(cluster.machine(1).is_superseded(), "a later recovery supersedes the first");
 }

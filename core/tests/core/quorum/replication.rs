@@ -1,4 +1,5 @@
-//! What is committed, cut and caught up.
+//! Tests of log replication in the quorum: commit rules, truncation of diverging logs, and catching up from a
+//! snapshot.
 
 use super::cluster::{Cluster, key};
 use highwater_core::ids::{BrokerId, Offset};
@@ -10,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn led(voter_count: i32, observers: i32) -> (Cluster, i32) {
     let mut cluster = Cluster::new(voter_count, observers, 11);
     cluster.run(SECOND * 5);
-    let leader = cluster.leader().expect("somebody leads");
+    let leader = cluster.leader().expect("a leader is elected");
     (cluster, leader)
 }
 
@@ -32,7 +33,7 @@ fn a_record_is_committed_once_a_majority_has_it_on_disk() {
     let end = cluster.machine(leader).log_end();
     assert!(end > before);
     for node in cluster.nodes.values() {
-        assert_eq!(node.committed, end, "all hear of it at once, observers too: {}", node.key);
+        assert_eq!(node.committed, end, "voters and observers learn of the commit immediately: {}", node.key);
     }
     assert!(matches!(cluster.machine(4).role(), Role::Observer(_)));
 }
@@ -55,8 +56,10 @@ fn a_leader_counts_itself_only_up_to_what_it_flushed() {
     assert!(cluster.node(leader).committed > before);
 }
 
-/// A leader answers a fetch that it has kept, or the network brings the answer late, and meanwhile the node has started again:
-/// its first fetch must not be the one that is answered. Such an answer has cut a log below what was committed (O39).
+/// A fetch reply can arrive after the follower has restarted, because the leader parked the fetch or the
+/// network delayed the reply. The reply must not match the first fetch of the new incarnation, so each
+/// incarnation uses a distinct range of correlation ids. Such a stale reply once truncated a log below the
+/// commit offset (O39).
 #[test]
 pub(crate) fn an_answer_to_the_life_before_is_none_to_this_one() {
     let (mut cluster, leader) = led(3, 0);
@@ -91,19 +94,20 @@ fn what_only_a_deposed_leader_has_is_cut() {
         assert!(cluster.propose(BrokerId(old), value));
     }
     cluster.run(SECOND * 10);
-    let new = cluster.leader().expect("the others elect one");
+    let new = cluster.leader().expect("the other voters elect a leader");
     assert_ne!(new, old);
     assert!(cluster.propose(BrokerId(new), 9));
     cluster.cut.clear();
     cluster.run(SECOND * 5);
     assert_eq!(cluster.node(old).disk.log, cluster.node(new).disk.log);
     let is_told = |event: &Event| matches!(event, Event::Truncated { .. });
-    assert!(cluster.node(old).events.iter().any(is_told), "an operator is told");
+    assert!(cluster.node(old).events.iter().any(is_told), "the truncation is logged");
 }
 
 #[test]
 pub(crate) fn records_of_an_older_epoch_are_committed_with_one_of_the_leaders_own_only() {
-    // Raft's figure 8: the record of epoch 1 reaches a majority in epoch 2 and is not committed by that.
+    // Figure 8 of the Raft paper: a record of epoch 1 reaches a majority in epoch 2, which alone does not
+    // commit it.
     let (mut cluster, old) = led(3, 0);
     let before = cluster.node(old).committed;
     isolate(&mut cluster, old);
@@ -122,7 +126,7 @@ pub(crate) fn records_of_an_older_epoch_are_committed_with_one_of_the_leaders_ow
         cluster.time_out(BrokerId(old));
         cluster.settle_unsynced();
     }
-    // The witness takes the old record and the first of the new epoch, and flushes nothing yet.
+    // The witness appends the old record and the first record of the new epoch, but does not flush them yet.
     cluster.finish_flush(BrokerId(old));
     for _ in 0..10 {
         while !cluster.network.is_empty() {
@@ -133,7 +137,7 @@ pub(crate) fn records_of_an_older_epoch_are_committed_with_one_of_the_leaders_ow
     assert!(cluster.machine(old).epoch_before(record_end) < cluster.machine(old).epoch());
     assert_eq!(cluster.node(old).committed, Offset::ZERO.max(cluster.machine(old).log_start().end));
     cluster.settle();
-    assert!(cluster.node(old).committed > record_end.max(before), "with the new epoch's own record");
+    assert!(cluster.node(old).committed > record_end.max(before), "the old record commits with a record of the new epoch");
 }
 
 #[test]
@@ -185,7 +189,7 @@ fn a_sole_voter_shows_observers_only_what_is_flushed() {
         }
         cluster.time_out(BrokerId(2));
     }
-    assert_eq!(cluster.node(2).disk.end(), before, "after a power cut it could be other data");
+    assert_eq!(cluster.node(2).disk.end(), before, "unflushed records could change after a power loss");
     cluster.settle();
     assert!(cluster.node(2).disk.end() > before);
 }
@@ -200,8 +204,8 @@ fn a_voter_that_looks_for_a_leader_acknowledges_flushed_records_only() {
     while !cluster.network.is_empty() {
         cluster.deliver(0);
     }
-    assert!(cluster.nodes[&follower].disk.end() > before, "the follower has it in memory");
-    // Nothing more reaches the follower; what it says still reaches the leader.
+    assert!(cluster.nodes[&follower].disk.end() > before, "the follower has appended the record");
+    // Drop messages from the leader to the follower. The follower's messages still reach the leader.
     cluster.cut.insert((BrokerId(leader), follower));
     for _ in 0..200 {
         cluster.time_out(follower);
@@ -212,7 +216,8 @@ fn a_voter_that_looks_for_a_leader_acknowledges_flushed_records_only() {
     assert_eq!(cluster.node(leader).committed, before);
 }
 
-/// `controller.quorum.bootstrap.servers`: the configuration names no voter, only where somebody is.
+/// With `controller.quorum.bootstrap.servers`, the configuration contains only addresses of nodes, and no voter
+/// set.
 #[test]
 fn a_node_that_knows_no_voter_asks_whom_it_meets() {
     let (mut cluster, leader) = led(3, 0);
@@ -220,11 +225,11 @@ fn a_node_that_knows_no_voter_asks_whom_it_meets() {
     cluster.settle();
     cluster.add_node(key(9), VoterSet::default());
     cluster.run(SECOND * 5);
-    assert_eq!(cluster.machine(9).leader(), None, "it has met nobody");
+    assert_eq!(cluster.machine(9).leader(), None, "the node has no connected peer yet");
     let follower = leader % 3 + 1;
     cluster.input(BrokerId(9), Input::LinkUp(BrokerId(follower)));
     cluster.run(SECOND * 5);
     assert_eq!(cluster.machine(9).leader().map(|known| known.id), Some(BrokerId(leader)));
     assert_eq!(cluster.node(9).committed, cluster.node(leader).committed);
-    assert_eq!(cluster.machine(9).voters().len(), 3, "from now on it knows them");
+    assert_eq!(cluster.machine(9).voters().len(), 3, "the node has learned the voter set");
 }

@@ -1,4 +1,4 @@
-//! Who votes changes one at a time (KIP-853).
+//! Tests of quorum reconfiguration, which adds or removes one voter at a time (KIP-853).
 
 use super::cluster::{Cluster, key, voters};
 use highwater_core::ids::{BrokerId, Token};
@@ -11,10 +11,12 @@ const SECOND: Duration = Duration::from_secs(1);
 fn led(voter_count: i32, observers: i32) -> (Cluster, i32) {
     let mut cluster = Cluster::new(voter_count, observers, 13);
     cluster.run(SECOND * 5);
-    let leader = cluster.leader().expect("somebody leads");
+    let leader = cluster.leader().expect("a leader is elected");
     (cluster, leader)
 }
 
+/// Returns the result that node `node_id` reported for the voter change `token`, or `None` while the change is
+/// pending.
 fn answer(cluster: &Cluster, at: i32, token: Token) -> Option<Result<(), VoterChangeError>> {
     cluster.node(at).answers.iter().find(|(known, _)| *known == token).map(|(_, result)| *result)
 }
@@ -24,16 +26,16 @@ fn one_node_grows_to_three() {
     let (mut cluster, leader) = led(1, 2);
     for new in [2, 3] {
         let token = cluster.add_voter(BrokerId(leader), key(new));
-        assert_eq!(answer(&cluster, leader, token), None, "not before it is committed");
+        assert_eq!(answer(&cluster, leader, token), None, "no result before the change is committed");
         cluster.run(SECOND);
         assert_eq!(answer(&cluster, leader, token), Some(Ok(())));
         assert!(matches!(cluster.machine(new).role(), Role::Follower(_)));
     }
     assert_eq!(cluster.machine(leader).voters(), &voters([1, 2, 3]));
-    assert!(cluster.node(leader).disk.vote.is_some(), "from now on its vote counts for others");
+    assert!(cluster.node(leader).disk.vote.is_some(), "the leader persists its vote once there are other voters");
     cluster.crash(BrokerId(leader), true);
     cluster.run(SECOND * 5);
-    assert!(cluster.leader().is_some_and(|next| next != leader), "the new voters elect");
+    assert!(cluster.leader().is_some_and(|next| next != leader), "the new voters elect a leader");
 }
 
 #[test]
@@ -84,7 +86,8 @@ fn voters_that_move_at_once_are_all_written_down() {
     }
 }
 
-/// A leader of one, and an observer that the network keeps from it.
+/// Creates a cluster with a sole voter and one observer, node 2, which is disconnected from the voter. Also
+/// returns the leader's id.
 fn led_with_a_stranger() -> (Cluster, i32) {
     let (mut cluster, leader) = led(1, 1);
     let (leader_id, stranger) = (BrokerId(leader), BrokerId(2));
@@ -100,9 +103,9 @@ fn a_new_voter_is_waited_for_until_it_has_caught_up() {
     cluster.run(SECOND * 5);
     let again = cluster.add_voter_within(BrokerId(leader), key(2), SECOND * 30);
     let other = cluster.add_voter_within(BrokerId(leader), key(7), SECOND * 30);
-    assert_eq!(answer(&cluster, leader, other), Some(Err(VoterChangeError::Busy)), "one at a time");
+    assert_eq!(answer(&cluster, leader, other), Some(Err(VoterChangeError::Busy)), "only one change at a time");
     cluster.run(SECOND * 5);
-    assert_eq!(answer(&cluster, leader, first), None, "it is cut off");
+    assert_eq!(answer(&cluster, leader, first), None, "the new voter is disconnected");
     assert_eq!(cluster.machine(leader).voters(), &voters([1]), "a majority of two could commit nothing");
     cluster.cut.clear();
     cluster.run(SECOND * 5);
@@ -122,7 +125,7 @@ fn a_new_voter_that_does_not_catch_up_in_time_is_given_up() {
     assert_eq!(answer(&cluster, leader, token), Some(Err(VoterChangeError::NotCaughtUp)));
     cluster.cut.clear();
     cluster.run(SECOND * 5);
-    assert_eq!(cluster.machine(leader).voters(), &voters([1]), "nobody waits for it any more");
+    assert_eq!(cluster.machine(leader).voters(), &voters([1]), "the expired request has no effect");
 }
 
 #[test]
@@ -153,10 +156,10 @@ pub(crate) fn no_change_before_a_commit_of_the_leaders_own_epoch() {
 fn a_leader_that_removes_itself_goes_once_that_is_committed() {
     let (mut cluster, leader) = led(3, 0);
     let token = cluster.remove_voter(BrokerId(leader), key(leader));
-    assert!(matches!(cluster.machine(leader).role(), Role::Leader(_)), "not before");
+    assert!(matches!(cluster.machine(leader).role(), Role::Leader(_)), "the leader remains until the removal is committed");
     cluster.run(SECOND * 5);
     assert_eq!(answer(&cluster, leader, token), Some(Ok(())));
-    let next = cluster.leader().expect("one of the others leads");
+    let next = cluster.leader().expect("another voter is elected");
     assert_ne!(next, leader);
     assert_eq!(cluster.machine(next).voters().len(), 2);
     assert!(matches!(cluster.machine(leader).role(), Role::Observer(_)));
@@ -170,7 +173,7 @@ fn a_replaced_disk_is_added_as_another_voter() {
     cluster.run(SECOND * 3);
     let new = cluster.node(replaced).key;
     let early = cluster.add_voter(BrokerId(leader), new);
-    assert_eq!(answer(&cluster, leader, early), Some(Err(VoterChangeError::Duplicate)), "the old one first");
+    assert_eq!(answer(&cluster, leader, early), Some(Err(VoterChangeError::Duplicate)), "the old voter must be removed first");
     let removed = cluster.remove_voter(BrokerId(leader), key(replaced));
     cluster.run(SECOND * 3);
     assert_eq!(answer(&cluster, leader, removed), Some(Ok(())));
@@ -190,7 +193,7 @@ fn a_leader_whose_removal_only_its_own_log_has_still_helps_to_elect() {
     cluster.network.clear();
     cluster.restart(BrokerId(leader));
     cluster.run(SECOND * 20);
-    assert_eq!(cluster.leader(), Some(other), "the other has the removal by now, and leads alone");
+    assert_eq!(cluster.leader(), Some(other), "the other voter has replicated the removal and is the sole voter");
     assert!(cluster.machine(other).is_active());
     assert!(matches!(cluster.machine(leader).role(), Role::Observer(_)));
 }

@@ -1,4 +1,5 @@
-//! Three replicas of one partition under any interleaving, any loss, and crashes: nothing promised is ever lost.
+//! Property tests of three replicas of one partition. No interleaving of messages, message losses and crashes
+//! may lose an acknowledged record.
 
 pub(crate) mod world;
 
@@ -26,5 +27,5 @@ fn runs_have_what_they_are_about() {
     }
     let Counts { acked, elections, cuts, losses, isr_changes, refusals } = sum;
     let least = [acked, elections, cuts, losses, isr_changes, refusals].into_iter().min();
-    assert!(least > Some(10), "a run shows too little: {sum:?}");
+    assert!(least > Some(10), "an event occurs too rarely: {sum:?}");
 }

@@ -1,10 +1,12 @@
-//! Three brokers that hold one partition, a controller that says who leads, and a network that does as it likes.
+//! A model of one partition with three brokers, a controller, and a network that loses, duplicates and reorders
+//! messages.
 //!
-//! Everything happens by [`Op`]s, one at a time; after each the oracles look at all replicas. Durability is what the
-//! disks here say: a power cut takes what was not flushed.
+//! A test applies one [`ReplicationOp`] at a time, and after each one the oracles check all replicas. The disks
+//! are simulated: a power loss discards unflushed batches.
 //!
-//! The controller is a state and the [`Decision`]s that change it. By default each is carried out where it is asked for;
-//! [`World::governed`] leaves them to whoever holds the world, to be committed first.
+//! Only a [`ControllerDecision`] changes the controller's state. By default, each decision is applied as soon
+//! as it is requested. With [`ReplicationHarness::with_external_commit`], the caller must commit each decision
+//! before it is applied.
 
 use bytes::Bytes;
 use highwater_core::batch::{self, BatchHeader, Builder, Codec, Content, StampedBatch};
@@ -26,44 +28,45 @@ const BROKERS: usize = 3;
 const MIN_ISR: usize = 2;
 const LAG: Duration = Duration::from_millis(50);
 
-/// What can happen. Numbers choose among what is there.
+/// One step or fault of a replication test. The `u8` usually selects a broker or an in-flight message, modulo
+/// their count.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
-    /// A client writes to a broker that believes that it leads.
+    /// A client produces one record to the selected broker, if that broker considers itself the leader.
     Produce(u8),
-    /// A follower fetches.
+    /// The selected broker sends a fetch to its leader, if it is a follower.
     Fetch(u8),
-    /// A message of the network arrives.
+    /// The network delivers an in-flight message.
     Deliver(u8),
-    /// A message arrives and will arrive again.
+    /// The network delivers an in-flight message, and leaves a copy in flight.
     Repeat(u8),
-    /// A message is lost.
+    /// The network drops an in-flight message.
     Lose(u8),
-    /// A broker hears what the controller has decided.
+    /// The selected broker receives the controller's current partition state.
     Tell(u8),
     /// The controller fences a broker.
     Fence(u8),
-    /// The controller lets a broker in again.
+    /// The controller unfences a broker.
     Unfence(u8),
-    /// The controller lets another lead.
+    /// The controller elects the selected candidate as partition leader.
     Elect(u8),
     Flush(u8),
-    /// The process dies; its page cache stays.
+    /// The selected broker crashes and restarts. Its unflushed batches survive in the page cache.
     Kill(u8),
-    /// Power is lost, and with it what was not flushed.
+    /// The selected broker loses power and restarts without its unflushed batches.
     PowerCut(u8),
-    /// Time passes.
+    /// The clock advances by less than 40 ms, and expired timeouts fire.
     Tick(u8),
 }
 
-/// A batch as a log holds it.
+/// A record batch in a simulated broker's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stored {
     header: BatchHeader,
     bytes: Bytes,
 }
 
-/// A broker's disk: the log, and how much of it would survive.
+/// A simulated broker's log. The first `flushed_count` batches survive a power loss.
 #[derive(Clone, Debug, Default)]
 struct Disk {
     batches: Vec<Stored>,
@@ -89,7 +92,7 @@ impl Disk {
         let mut recovery = Recovery::from_log_start(Offset::ZERO);
         self.batches
             .iter()
-            .for_each(|batch| recovery.observe(&batch.header, Content::Records).expect("a log in order"));
+            .for_each(|batch| recovery.observe(&batch.header, Content::Records).expect("the log's batches are in order"));
         recovery
     }
 }
@@ -99,7 +102,7 @@ struct Broker {
     epoch: BrokerEpoch,
     disk: Disk,
     replica: Replica,
-    /// What the controller had decided when the broker last heard of it.
+    /// The partition epoch of the last partition state that this broker received from the controller.
     knows: PartitionEpoch,
 }
 
@@ -111,7 +114,8 @@ enum Message {
     Answer(Proposal, Result<IsrAccepted, IsrRefusal>),
 }
 
-/// What a leader asks of the controller. It may arrive twice, late, and in any order, and so may its answers.
+/// A leader's request to change the ISR. The network may duplicate, delay and reorder both the request and its
+/// replies.
 #[derive(Clone, Debug)]
 pub(crate) struct Proposal {
     from: usize,
@@ -121,18 +125,21 @@ pub(crate) struct Proposal {
     isr: Vec<IsrMember>,
 }
 
-/// What changes the controller's state.
+/// A change to the model controller's state. The `usize` is a broker index; for `Elect` it selects among the
+/// candidates.
 #[derive(Clone, Debug)]
 pub(crate) enum Decision {
     Fence(usize),
     Unfence(usize),
     Elect(usize),
-    /// A process has begun; how the one before it ended nobody knows.
+    /// A broker registers with a new broker epoch after a restart. The controller assumes that the shutdown was
+    /// unclean.
     Register(usize, BrokerEpoch),
     Alter(Proposal),
 }
 
-/// The controller's registration of the partition, and of the brokers.
+/// The controller's state in the model: the partition's leader, ISR and ELR, and each broker's epoch and
+/// fencing.
 #[derive(Clone, Debug)]
 struct Controller {
     leader: Option<usize>,
@@ -144,7 +151,7 @@ struct Controller {
     epochs: Vec<BrokerEpoch>,
 }
 
-/// How often what a run is to be about has happened.
+/// Counters of notable events in a run. Tests use them to verify that random runs exercise each event.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) acked: usize,
@@ -166,28 +173,30 @@ impl Counts {
     }
 }
 
-/// See the [module](self).
+/// Three replicas of one partition with a simulated controller, network and disks. See the [module](self)
+/// documentation.
 pub(crate) struct World {
     pub(crate) counts: Counts,
     brokers: Vec<Broker>,
     controller: Controller,
     network: Vec<Message>,
-    /// Whether decisions are committed elsewhere before they are carried out.
+    /// Whether controller decisions are queued for the caller to commit, instead of being applied immediately.
     is_governed: bool,
-    /// What was asked for since the holder last looked.
+    /// The controller decisions requested since the last call of `take_decisions`.
     asked_for: Vec<Decision>,
     now_ms: u64,
     tokens: u64,
     sequences: i32,
-    /// Batches whose producers wait, by token.
+    /// The record value of each produce request that awaits a reply, keyed by the request's token.
     asked: SortedMap<Token, Bytes>,
-    /// What was promised: offset to record bytes.
+    /// The value of each acknowledged record, keyed by its offset.
     acked: SortedMap<Offset, Bytes>,
-    /// The end of all that was promised or readable anywhere.
+    /// The offset after the last record that was acknowledged or was below any leader's high watermark.
     committed: Offset,
-    /// What has lost records and has not caught up since: one at a time, as min.insync.replicas allows.
+    /// The broker that lost unflushed records and has not rejoined the ISR yet. `min.insync.replicas` tolerates
+    /// only one.
     lossy: Option<usize>,
-    /// High watermarks of leaders by epoch: they never go back.
+    /// The latest high watermark of the leader of each epoch, used to check that it never decreases.
     high_watermarks: SortedMap<LeaderEpoch, Offset>,
 }
 
@@ -237,17 +246,19 @@ impl World {
         }
     }
 
-    /// The same, with decisions that [`World::decisions`] gives out and [`World::decided`] takes.
+    /// Creates a harness that queues controller decisions. The caller collects them with
+    /// [`ReplicationHarness::take_decisions`], commits them, and passes them to
+    /// [`ReplicationHarness::apply_decision`].
     pub(crate) fn governed() -> Self {
         Self { is_governed: true, ..Self::new() }
     }
 
-    /// What is to be decided.
+    /// Removes and returns the controller decisions that are waiting to be committed.
     pub(crate) fn decisions(&mut self) -> Vec<Decision> {
         std::mem::take(&mut self.asked_for)
     }
 
-    /// This is committed, behind all that was before.
+    /// Applies a committed decision to the controller. Decisions must be applied in commit order.
     pub(crate) fn decided(&mut self, decision: Decision) {
         match decision {
             Decision::Fence(n) => self.controller.fence(n),
@@ -273,7 +284,7 @@ impl World {
         if self.is_governed { self.asked_for.push(decision) } else { self.decided(decision) }
     }
 
-    /// Whether the controller knows this life of a broker.
+    /// Returns whether the controller has registered the current incarnation of broker `n`.
     fn is_registered(&self, n: usize) -> bool {
         self.controller.epochs[n] == self.brokers[n].epoch
     }
@@ -321,7 +332,7 @@ impl World {
     }
 
     fn take(&mut self, n: u8) -> Option<Message> {
-        // Mostly in order: what overtakes everything else is rare.
+        // Usually pick one of the three oldest messages, so that extreme reordering is rare.
         let among = if n < 224 { self.network.len().min(3) } else { self.network.len() };
         (among > 0).then(|| self.network.remove(usize::from(n) % among))
     }
@@ -360,7 +371,7 @@ impl World {
                     self.input(n, Input::Truncated { end, producers });
                 }
                 Effect::StartOver { at, .. } => {
-                    assert_eq!(at, Offset::ZERO, "no log starts elsewhere here");
+                    assert_eq!(at, Offset::ZERO, "every log in this model starts at offset zero");
                     self.brokers[n].disk = Disk::default();
                     self.input(n, Input::Truncated { end: at, producers: Some(Producers::new()) });
                 }
@@ -392,7 +403,7 @@ impl World {
         self.sequences += 1;
         self.tokens += 1;
         let value = self.sequences.to_string();
-        // Every producer writes once, so that none of them is out of order.
+        // Each record uses a new producer id, so no sequence number is ever out of order.
         let producer = ProducerId(i64::from(self.sequences));
         let mut builder = Builder::new(Codec::None).idempotent(producer, ProducerEpoch(0), Sequence(0));
         builder.push(Timestamp(1), None, Some(value.as_bytes()), &[]);
@@ -412,7 +423,7 @@ impl World {
         match message {
             Message::Fetch(n, fetch) => self.serve(n, fetch),
             Message::Reply(n, epoch, replicated) => {
-                // A connection does not outlive its process.
+                // Drop a reply to a previous incarnation: its connection closed when the process ended.
                 if self.brokers[n].epoch == epoch {
                     self.input(n, Input::Replicate(replicated));
                     self.fetch(n);
@@ -421,7 +432,7 @@ impl World {
             Message::Propose(proposal) => self.ask_for(Decision::Alter(proposal)),
             Message::Answer(proposal, answer) => {
                 let Proposal { from, life, leader_epoch, partition_epoch, isr } = proposal;
-                // A connection does not outlive its process.
+                // Drop a reply to a previous incarnation: its connection closed when the process ended.
                 if self.brokers[from].epoch == life {
                     let (proposed_at, proposed) = (partition_epoch, isr);
                     self.input(from, Input::IsrAnswered { leader_epoch, proposed_at, proposed, answer });
@@ -450,10 +461,11 @@ impl World {
         self.network.push(Message::Reply(at(fetch.broker), fetch.broker_epoch, replicated));
     }
 
-    /// The newest registration reaches a broker; those between may pass it by.
+    /// Sends the controller's current partition state to broker `n`, which may thereby skip intermediate
+    /// states.
     fn tell(&mut self, n: usize) {
         if !self.is_registered(n) {
-            // it takes no role before the controller knows it, and asks again until then
+            // An unregistered broker assumes no role, and retries its registration.
             return self.ask_for(Decision::Register(n, self.brokers[n].epoch));
         }
         let controller = self.controller.clone();
@@ -484,12 +496,12 @@ impl World {
     fn restart(&mut self, n: usize, is_power_cut: bool) {
         let is_other = |other: &&usize| **other != n && self.is_registered(**other);
         if !self.controller.isr.iter().chain(&self.controller.elr).any(|other| is_other(&other)) {
-            return; // the last that may lead: what it does not come back with is gone, as everybody knows
+            return; // No other broker is electable, so losing data here would be expected.
         }
         let mut disk = self.brokers[n].disk.clone();
         if is_power_cut && disk.flushed < disk.batches.len() {
             if self.lossy.is_some_and(|other| other != n) {
-                return; // more than the promise covers
+                return; // The durability guarantee does not cover data loss on a second broker.
             }
             self.lossy = Some(n);
             self.counts.losses += 1;
@@ -516,20 +528,20 @@ impl World {
         self.check_complete();
     }
 
-    /// O10: the leader that the controller knows counts everybody whom it may elect.
+    /// Asserts O10: the current leader's maximal ISR includes every member of the controller's ISR.
     fn check_maximal(&self) {
         let Controller { leader, leader_epoch, isr, .. } = &self.controller;
         let Some(Role::Leader(state)) = leader.map(|n| self.brokers[n].replica.role()) else { return };
         let counts = |n: &usize| state.maximal_isr().contains(&id(*n));
         assert!(
             state.leader_epoch != *leader_epoch || isr.iter().all(counts),
-            "O10: the leader counts {:?}, in the ISR are {:?}",
+            "O10: the leader's maximal ISR is {:?}, but the controller's ISR is {:?}",
             state.maximal_isr(),
             brokers(isr)
         );
     }
 
-    /// O5: the high watermark of a leader does not go back in its epoch.
+    /// Asserts O5: a leader's high watermark never decreases within its epoch.
     fn check_high_watermarks(&mut self) {
         for broker in &self.brokers {
             let high_watermark = broker.replica.high_watermark();
@@ -542,7 +554,8 @@ impl World {
         }
     }
 
-    /// O6: one batch for each (offset, epoch), and then the same prefix.
+    /// Asserts O6: if two logs have a batch with the same offset and epoch, they are identical up to and
+    /// including that batch.
     fn check_matching(&self) {
         for (n, a) in self.brokers.iter().enumerate() {
             for b in &self.brokers[n + 1..] {
@@ -552,20 +565,21 @@ impl World {
                         == (b.header.base_offset, b.header.leader_epoch)
                 });
                 if let Some(last) = same {
-                    assert_eq!(a[..=last], b[..=last], "O6: one offset and epoch, two logs");
+                    assert_eq!(a[..=last], b[..=last], "O6: two logs differ up to a batch with the same offset and epoch");
                 }
             }
         }
     }
 
-    /// O7, and with it O1: every member of ISR and ELR has all that was committed, and so has whoever leads next.
+    /// Asserts O7 and O1: every member of the ISR and ELR, and therefore every possible next leader, has all
+    /// committed records.
     fn check_complete(&self) {
         let electable = self.controller.isr.iter().chain(&self.controller.elr);
         for n in electable.filter(|n| self.is_registered(**n)) {
             let disk = &self.brokers[*n].disk;
             assert!(
                 disk.end() >= self.committed,
-                "O7: broker {} may lead and ends at {}, before {}",
+                "O7: broker {} is electable but its log ends at {}, before {}",
                 id(*n),
                 disk.end(),
                 self.committed
@@ -593,18 +607,18 @@ impl Broker {
     fn read(&self, from: FetchPosition) -> Vec<StampedBatch> {
         let wanted = self.disk.batches.iter().filter(|batch| batch.header.next_offset() > from.offset);
         let bytes: Vec<u8> = wanted.flat_map(|batch| batch.bytes.to_vec()).collect();
-        batch::replicated(&Bytes::from(bytes)).expect("a leader's log is whole")
+        batch::replicated(&Bytes::from(bytes)).expect("a leader's log is intact")
     }
 
     fn check(&self) {
         let replica = &self.replica;
         replica.assert_invariants();
-        assert_eq!(replica.log_end(), self.disk.end(), "the machine knows its log");
+        assert_eq!(replica.log_end(), self.disk.end(), "the state machine's log end matches the disk");
         let scanned = self.disk.recovery().finish(Offset::ZERO, Offset::ZERO);
         assert_eq!(*replica.producers(), scanned.producers, "O15: producers of broker {}", self.id);
         let mut entries = replica.epochs().entries().to_vec();
         if let Role::Leader(_) = replica.role() {
-            // The entry of an election behind which nothing was written.
+            // Ignore the entry of a leader epoch that has no records yet.
             entries.retain(|entry| entry.start < replica.log_end());
         }
         assert_eq!(entries, scanned.epochs.entries(), "O11: epochs of broker {}", self.id);
@@ -612,7 +626,8 @@ impl Broker {
 }
 
 impl Controller {
-    /// Who may lead now: of the ISR, or of the ELR if none of the ISR is there.
+    /// Returns the brokers that can be elected: the unfenced ISR members or, if there are none, the unfenced
+    /// ELR members.
     fn candidates(&self) -> Vec<usize> {
         let alive = |those: &[usize]| -> Vec<usize> {
             those.iter().copied().filter(|n| !self.fenced.contains(n)).collect()
@@ -630,7 +645,7 @@ impl Controller {
         if let Some(leader) = leader {
             self.elr.retain(|n| *n != leader);
             if !self.isr.contains(&leader) {
-                // elected from the ELR: the ISR begins anew with it
+                // A leader elected from the ELR becomes the only ISR member.
                 self.isr = vec![leader];
             }
         }
@@ -639,7 +654,8 @@ impl Controller {
         self.partition_epoch.0 += 1;
     }
 
-    /// Members that leave while too few stay may still lead (KIP-966).
+    /// Replaces the ISR. If the new ISR is smaller than `MIN_ISR`, the removed members join the ELR and stay
+    /// electable (KIP-966).
     fn set_isr(&mut self, isr: Vec<usize>) {
         let left: Vec<_> = self.isr.iter().copied().filter(|n| !isr.contains(n)).collect();
         if isr.len() >= MIN_ISR {
@@ -673,7 +689,8 @@ impl Controller {
         }
     }
 
-    /// A process that ended badly is in neither ISR nor ELR until it has caught up.
+    /// Registers broker `n` after an unclean restart. The broker is fenced, and leaves the ISR and ELR until it
+    /// has caught up.
     fn restarted(&mut self, n: usize, epoch: BrokerEpoch) {
         self.fence(n);
         self.elr.retain(|member| *member != n);
@@ -702,7 +719,8 @@ impl Controller {
     }
 }
 
-/// Which op a byte stands for, in about the proportions of a cluster that has a bad day.
+/// Maps two random bytes to an operation. `kind` selects the variant, weighted to resemble a cluster with
+/// frequent faults.
 pub(crate) fn op(kind: u8, choice: u8) -> Op {
     match kind {
         0..=39 => Op::Produce(choice),
@@ -721,7 +739,7 @@ pub(crate) fn op(kind: u8, choice: u8) -> Op {
     }
 }
 
-/// A run that follows from a number.
+/// Applies `steps` random operations, determined by `seed`, to a new harness, and returns the event counts.
 pub(crate) fn run(seed: u64, steps: usize) -> Counts {
     let mut random = SplitMix64::new(seed);
     let mut world = World::new();

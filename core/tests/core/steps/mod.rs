@@ -1,10 +1,10 @@
-//! Five voters that decide for three replicas of a partition, stepped at random: a million steps a run, and after each one
-//! everything that must always hold does.
+//! A randomised test of a five-voter quorum that commits the controller's decisions for a partition with three
+//! replicas. It runs a million steps, and checks all invariants after each one.
 //!
-//! What a broker or an operator wants of the controller is a record that the quorum commits or loses; what is committed is
-//! carried out in that order, and only then known to brokers. So elections of the quorum, lost flushes of its voters, late
-//! answers and crashes of brokers meet one another. [`Cluster`] checks O39 and [`World`] O1, O5 to O7, O10,
-//! O11 and O15 in every step.
+//! Each request of a broker or operator to the controller becomes a record, which the quorum either commits or
+//! loses. Committed decisions are applied in log order, and only then become visible to brokers. The test
+//! thereby combines quorum elections, lost flushes of voters, late replies and broker crashes. In every step,
+//! [`Cluster`] checks O39, and [`World`] checks O1, O5 to O7, O10, O11 and O15.
 
 use crate::quorum::acts::{Act, act, carry_out};
 use crate::quorum::cluster::Cluster;
@@ -17,20 +17,24 @@ use proptest::test_runner::TestRunner;
 use std::cell::RefCell;
 use std::time::Instant;
 
-/// What every run of the tests does at least.
+/// The minimum number of steps that the test must execute, summed over all cases.
 const STEPS_MIN: u64 = 1_000_000;
 
-/// One case is so many acts, some of which are several steps. What is checked in each grows with what was before.
+/// The number of random actions in one proptest case; an action can consist of several steps. Cases are short
+/// because the cost of the checks grows with the length of the history.
 const CASE_ACTS: usize = 1000;
 
-/// So many cases are a little more than [`STEPS_MIN`].
+/// The number of proptest cases, chosen so that the total number of steps slightly exceeds [`STEPS_MIN`].
 const CASES: u32 = 260;
 
+/// One random action on the quorum or on the partition.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Quorum(Act),
-    /// So many things happen to the quorum as they should: a message arrives, disks are done, or the next deadline passes.
+    /// Runs the given number of fault-free quorum steps. Each step delivers a message, completes disk writes,
+    /// or fires the next timeout.
     Prompt(u8),
+    /// Applies to the partition the operation that these two random bytes encode.
     Partition(u8, u8),
 }
 
@@ -42,7 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What has happened in all cases.
+/// Counters of steps and events, for one proptest case or summed over several.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sum {
     steps: u64,
@@ -52,13 +56,13 @@ struct Sum {
     partitions: Counts,
 }
 
-/// The quorum, and the partition that it decides for.
+/// The system under test: a quorum, and the partition whose controller decisions the quorum commits.
 struct Both {
     quorum: Cluster,
     partition: World,
-    /// Everything that was ever proposed: records name it by its place.
+    /// Every decision that was proposed to the quorum. A quorum record's value is an index into this list.
     proposed: Vec<Decision>,
-    /// So far it is carried out.
+    /// The offset in the quorum's log before which all decisions have been applied to the partition.
     carried_out: Offset,
     sum: Sum,
 }
@@ -80,9 +84,11 @@ impl Both {
             Step::Quorum(_) | Step::Partition(..) => 1,
         };
         match step {
-            // The acts that propose are the controller's here.
+            // Only controller decisions may be proposed in this test, so replace a random proposal with a
+            // flush.
             Step::Quorum(Act::Propose(n)) => carry_out(&mut self.quorum, Act::FinishFlush(n), 0),
-            // Deadlines that pass long before their time are for the stories of the quorum: they end every leadership.
+            // Forced timeouts skip ahead in time and would depose every leader, so allow only 1 in 16. The
+            // quorum's own tests cover them.
             Step::Quorum(Act::TimeOut(n)) if n % 16 != 0 => self.prompt(),
             Step::Quorum(act) => carry_out(&mut self.quorum, act, 0),
             Step::Prompt(times) => (0..times).for_each(|_| self.prompt()),
@@ -124,7 +130,8 @@ impl Both {
         }
     }
 
-    /// Whoever knows of the most commits tells; all others have the same (O39).
+    /// Applies newly committed decisions to the partition. Reads them from the node with the highest commit
+    /// offset, as all nodes agree on committed records (O39).
     fn carry_out_committed(&mut self) {
         let newest = self.quorum.nodes.values().max_by_key(|node| node.committed);
         let Some(node) = newest.filter(|node| node.committed > self.carried_out) else { return };
@@ -137,7 +144,7 @@ impl Both {
         }
         let is_whole = node.disk.start().end <= self.carried_out;
         self.carried_out = node.committed;
-        assert!(is_whole, "who commits first has not forgotten what is committed");
+        assert!(is_whole, "the first node to commit a record still has it in its log");
         for value in values {
             self.sum.decisions += 1;
             self.partition.decided(self.proposed[value].clone());
@@ -146,8 +153,8 @@ impl Both {
 }
 
 fn value_of(bytes: &bytes::Bytes) -> usize {
-    let record = batch::records(bytes).expect("a controller wrote it").next().expect("one record");
-    let value = record.expect("it reads").value.expect("it names a decision");
+    let record = batch::records(bytes).expect("the test wrote a valid batch").next().expect("one record");
+    let value = record.expect("the record is valid").value.expect("the record has a value");
     u64::from_be_bytes(value[..].try_into().expect("eight bytes")) as usize
 }
 
@@ -173,7 +180,7 @@ fn run(cases: u32) -> Sum {
 
 #[test]
 fn a_million_steps_break_nothing() {
-    // It is the longest test by far: in one piece it would leave the other cores idle.
+    // This is by far the longest test, so split it across threads to use the other cores.
     const PARTS: u32 = 4;
     let (begun, mut sum) = (Instant::now(), Sum::default());
     let parts: Vec<_> = (0..PARTS).map(|_| std::thread::spawn(|| run(CASES / PARTS))).collect();
@@ -181,11 +188,11 @@ fn a_million_steps_break_nothing() {
         sum.add(&part.join().expect("see its panic above"));
     }
     println!("{} steps in {:.0} s: {sum:?}", sum.steps, begun.elapsed().as_secs_f64());
-    assert!(sum.steps >= STEPS_MIN, "a run of the tests is {STEPS_MIN} steps");
+    assert!(sum.steps >= STEPS_MIN, "the test must run at least {STEPS_MIN} steps");
     let Counts { acked, elections, cuts, losses, isr_changes, refusals } = sum.partitions;
     let least = [acked, elections, cuts, losses, isr_changes, refusals].into_iter().min();
-    assert!(least > Some(100), "what it is about happens too rarely: {sum:?}");
-    assert!(sum.decisions > 3000 && sum.quorum_epochs > 400, "the quorum decides too little: {sum:?}");
+    assert!(least > Some(100), "an event occurs too rarely: {sum:?}");
+    assert!(sum.decisions > 3000 && sum.quorum_epochs > 400, "too few decisions or quorum epochs: {sum:?}");
 }
 
 impl Sum {

@@ -1,8 +1,9 @@
-//! Habits that make code hard to read. Each has a count that may only fall.
+//! Counts the production lines that match patterns which make code hard to read. Each count may only decrease.
 
 use super::{production, sources};
 
-/// What to write instead, how the habit shows in a line, and how many such lines there are.
+/// A discouraged code pattern: advice on what to write instead, a predicate that detects the pattern in a line,
+/// and the expected number of matching lines.
 type Habit = (&'static str, fn(&str) -> bool, usize);
 
 const HABITS: [Habit; 4] = [

@@ -1,4 +1,5 @@
-//! The rules of ARCHITECTURE.md that neither compiler nor clippy sees, checked by reading the sources.
+//! Tests that scan the workspace's sources to enforce the rules of ARCHITECTURE.md that neither the compiler
+//! nor clippy can check.
 
 mod habits;
 mod settings;
@@ -12,13 +13,15 @@ struct Source {
     text: String,
 }
 
+/// Reads all Rust files of the workspace, except for the tidy tests themselves. Paths are relative to the
+/// workspace root.
 fn sources() -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core/ lies in the workspace");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core/ is inside the workspace");
     let mut found = Vec::new();
     for top in ["core", "net-tcp", "node", "sim"] {
         walk(&root.join(top), &mut found);
     }
-    assert!(found.len() > 20, "the walk found {} files: it looks in the wrong place", found.len());
+    assert!(found.len() > 20, "found only {} files: the workspace root is wrong", found.len());
     found
         .into_iter()
         .map(|file| Source {
@@ -43,7 +46,8 @@ fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 impl Source {
-    /// Its numbered lines without the items under `#[cfg(test)]`. Relies on rustfmt: an item ends at its own indentation.
+    /// Returns the file's lines with their numbers, except for items under `#[cfg(test)]`. Relies on rustfmt's
+    /// layout, in which an item ends at the indentation at which it starts.
     fn production_lines(&self) -> Vec<(usize, &str)> {
         let mut kept = Vec::new();
         let mut lines = (1..).zip(self.text.lines());
@@ -60,10 +64,11 @@ impl Source {
     }
 }
 
-/// Lines of production code that contain one of the patterns.
+/// Returns `path:line: text` for each non-test line that contains one of `patterns` outside a comment, in the
+/// files that `filter` accepts.
 fn offences(of: impl Fn(&Source) -> bool, patterns: &[&str]) -> Vec<String> {
     let sources: Vec<_> = sources().into_iter().filter(of).collect();
-    assert!(!sources.is_empty(), "the rule looks at no file: have they moved?");
+    assert!(!sources.is_empty(), "the rule matches no files: have they moved?");
     let mut lines = Vec::new();
     for source in &sources {
         for (number, line) in source.production_lines() {
@@ -80,6 +85,7 @@ fn assert_none(rule: &str, found: &[String]) {
     assert!(found.is_empty(), "{rule}\n{}", found.join("\n"));
 }
 
+/// Returns whether `source` is a non-test source file below one of the directories in `crates`.
 fn production(source: &Source, crates: &[&str]) -> bool {
     let path = &source.path;
     crates.iter().any(|c| path.starts_with(&format!("{c}/")))
@@ -87,7 +93,8 @@ fn production(source: &Source, crates: &[&str]) -> bool {
         && !path.ends_with("/tests.rs")
 }
 
-/// Whether it is code of the broker, and in none of these files and folders.
+/// Returns whether `source` is production code of the broker crate outside the `excluded` paths, which are
+/// relative to `node/broker/src/`.
 fn broker_but(source: &Source, but: &[&str]) -> bool {
     let is_left_out = |place: &&str| source.path.starts_with(&format!("node/broker/src/{place}"));
     production(source, &["node/broker"]) && !but.iter().any(is_left_out)
@@ -197,7 +204,7 @@ fn the_commands_do_not_depend_on_the_broker() {
     for name in ["cli-common", "cli-records", "host", "mirror", "registry-client", "report"] {
         let manifest = fs::read_to_string(node.join(name).join("Cargo.toml")).expect("a manifest");
         for heavy in ["highwater-broker", "highwater-platform", "highwater-admin"] {
-            assert!(!manifest.contains(heavy), "each change of the broker would rebuild {name}, by {heavy}");
+            assert!(!manifest.contains(heavy), "each change of the broker would rebuild {name}, through its dependency on {heavy}");
         }
     }
 }
@@ -240,7 +247,7 @@ fn the_broker_is_the_same_in_both_builds() {
 
 #[test]
 fn only_the_clock_asks_the_time() {
-    // The real disk waits for its file system, which no clock can hurry.
+    // The real disk is exempt: it waits for the file system, which a test clock cannot speed up.
     let is_timed = |s: &Source| broker_but(s, &["runtime/clock.rs", "storage/disk/real.rs"]);
     let found = offences(
         is_timed,
@@ -269,7 +276,7 @@ fn files_stay_readable() {
 #[test]
 fn every_code_is_explained() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/codes.md");
-    let page = fs::read_to_string(page).expect("the page of codes");
+    let page = fs::read_to_string(page).expect("codes.md is readable");
     let explained: BTreeSet<&str> = codes(&page).collect();
     let mut found = Vec::new();
     for source in sources() {
@@ -279,7 +286,7 @@ fn every_code_is_explained() {
     assert_none("docs/internals/codes.md says what the codes of oracles and bugs mean", &found);
 }
 
-/// The codes in a text: O7 and L2 of oracles, CQ-11 of known bugs.
+/// Returns the oracle codes (such as O7 and L2) and known-bug codes (such as CQ-11) that occur in `text`.
 fn codes(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_').filter(|word| {
         let letters = word.bytes().take_while(u8::is_ascii_uppercase).count();
@@ -295,7 +302,7 @@ fn codes(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn switches_for_removed_guards_are_not_a_feature() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core/ lies in the workspace");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core/ is inside the workspace");
     for manifest in ["core", "net-tcp", "net-tcp/client", "node", "node/broker", "sim"] {
         let text = fs::read_to_string(root.join(manifest).join("Cargo.toml")).expect("a manifest");
         assert!(!text.contains("[features]"), "{manifest}: guards are switched by cfg(sim) only");

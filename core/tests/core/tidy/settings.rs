@@ -1,14 +1,16 @@
-//! What is called implemented has an effect. A setting that is parsed and never looked at has none.
+//! Checks that every setting marked as implemented has an effect: production code must read the setting, and
+//! must use the parsed value.
 
 use super::{Source, assert_none, production, sources};
 use highwater_core::config::{
     BROKER, Class, Definition, GROUP, Schema, TOPIC, group_synonym, topic_synonyms,
 };
 
-/// Settings are declared and given their stand-ins here; neither reads them.
+/// The paths that declare settings and their synonyms. A setting's name in these files does not count as a use.
 const DECLARATIONS: [&str; 2] = ["core/src/config/tables/", "core/src/config/synonyms.rs"];
 
-/// Where settings get types: each field says in its comment which settings it has.
+/// The files that define typed config structs. Each field's doc comment names, in backticks, the settings that
+/// the field is parsed from.
 const TYPED: [&str; 5] = [
     "core/src/config/broker.rs",
     "core/src/config/share.rs",
@@ -21,7 +23,7 @@ fn implemented(schema: Schema) -> impl Iterator<Item = &'static Definition> {
     schema.definitions().filter(|definition| definition.class == Class::Implemented)
 }
 
-/// The code of a file, without comments and tests.
+/// Returns the text of `source` without comment lines and test items.
 fn code(source: &Source) -> String {
     let lines = source.production_lines().into_iter().map(|(_, line)| line);
     lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
@@ -35,12 +37,13 @@ fn every_implemented_setting_is_read() {
     };
     let code: String = sources().iter().filter(is_reader).map(code).collect();
     let is_named = |name: &str| code.contains(&format!("\"{name}\""));
-    // A broker's setting may hold for topics or groups that set nothing.
+    // A broker setting may serve as the default of a topic or group setting.
     let stands_in = |name: &str| {
         implemented(TOPIC).any(|topic| topic_synonyms(topic.name).iter().any(|other| other.name == name))
             || implemented(GROUP).any(|group| group_synonym(group.name) == Some(name))
     };
-    // Of `share.session.timeout.ms` the bounds are looked up by names that are put together.
+    // The code builds the names of the bounds of settings such as `share.session.timeout.ms` at run time, so
+    // they appear in no literal.
     let is_bound = |name: &str| {
         let rest = name.strip_prefix("group.").and_then(|name| name.split_once('.'));
         let bounded = rest.and_then(|(family, bound)| {
@@ -95,6 +98,6 @@ fn every_typed_setting_is_used() {
             }
         }
     }
-    assert!(fields > 80, "only {fields} fields say which settings they have");
+    assert!(fields > 80, "only {fields} fields name their settings in a doc comment");
     assert_none("these settings are called implemented, and nobody looks at their values", &unused);
 }
