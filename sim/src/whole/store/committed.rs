@@ -1,4 +1,5 @@
-//! A partition's log as it would be without a store, retention or compaction: each batch is copied from a disk once it is committed.
+//! The ground truth for tiering: a partition's log as it would be without a store, retention or compaction.
+//! Each batch is copied from a replica's disk once it is committed.
 
 use crate::shared::check::dump::DumpedBatch;
 use crate::shared::check::records::{self, ProducerOrder};
@@ -13,26 +14,28 @@ use highwater_core::sorted::SortedMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The topics whose producers number their records. The others have oracles of their own.
+/// The topics whose producers number their records, so that O3, O4 and O17 apply. The other topics have their
+/// own oracles.
 const NUMBERED: [&str; 3] = ["orders", "retained", ARCHIVE];
 
-/// The committed batches of one partition.
+/// All committed batches of one partition, as copied from the replicas' disks.
 ///
-/// It has a gap where records were deleted or cleaned away within milliseconds of their commit.
+/// The log has a gap where records were deleted or compacted within milliseconds of their commit, before they
+/// could be copied.
 #[derive(Debug, Default)]
 pub(crate) struct CommittedLog {
     batches: Vec<Arc<DumpedBatch>>,
-    /// The same batches, as the audit of the bucket takes them.
+    /// The header and content type of each batch in `batches`, in the form that the audit of the bucket needs.
     headers: Vec<CommittedBatch>,
-    /// The offset behind the last batch.
+    /// The offset after the last copied batch.
     pub(crate) end: i64,
-    /// The offset behind the last gap.
+    /// The first offset after the last gap in the copied batches, or 0 if there is no gap.
     pub(crate) whole_from: i64,
-    /// The largest log start that any replica had.
+    /// The largest log start offset seen on any replica.
     pub(crate) start_max: i64,
-    /// The first offsets of the batches of open transactions.
+    /// The base offsets of the batches of each open transaction, by producer.
     open: SortedMap<ProducerId, Vec<i64>>,
-    /// How the transaction of a batch has ended, by the batch's first offset.
+    /// The marker that ended the transaction of each transactional batch, by the batch's base offset.
     outcomes: SortedMap<i64, Marker>,
     judged: usize,
     order: ProducerOrder,
@@ -45,7 +48,7 @@ impl CommittedLog {
         if committed.0 <= self.end {
             return;
         }
-        // A disk that fails now is read again at the next look.
+        // If a disk read fails, the next poll retries it.
         for located in log.batches_from(Offset(self.end).max(log.log_start())).map_while(Result::ok) {
             if located.header.next_offset() > committed {
                 return;
@@ -58,7 +61,7 @@ impl CommittedLog {
     fn push(&mut self, batch: DumpedBatch) {
         let (header, first) = (batch.header, batch.header.base_offset.0);
         if first > self.end {
-            // Markers may lie in the gap.
+            // The gap may contain the markers of the open transactions.
             self.open.clear();
             self.whole_from = first;
         }
@@ -79,7 +82,8 @@ impl CommittedLog {
         self.batches.push(Arc::new(batch));
     }
 
-    /// O3, O4, O17 over the whole log. No disk shows a retry that was stored twice if the first copy lies in the store.
+    /// Checks O3, O4 and O17 for the batches added since the last call. These checks need the complete log: no
+    /// disk reveals a duplicate batch whose first copy is only in the store.
     pub(super) fn judge_new_batches(&mut self, topic: &str, key: PartitionKey, history: &mut History) {
         let new = &self.batches[std::mem::replace(&mut self.judged, self.batches.len())..];
         if new.is_empty() || !NUMBERED.contains(&topic) {
@@ -91,12 +95,12 @@ impl CommittedLog {
         history.judge("O4", self.order.sends_are_in_order(topic, new));
     }
 
-    /// What the pieces of a log that is not compacted must equal.
+    /// Returns the batches that the stored chunks must match, for a log that is not compacted.
     pub(super) fn ledger(&self) -> Ledger<'_> {
         Ledger { batches: &self.headers, is_compacted: false }
     }
 
-    /// The batches that have a record at one of these offsets.
+    /// Returns the batches that overlap the range `offsets`.
     pub(crate) fn within(&self, offsets: Range<i64>) -> &[Arc<DumpedBatch>] {
         let first = self.batches.partition_point(|batch| batch.header.next_offset().0 <= offsets.start);
         let later = &self.batches[first..];
@@ -104,18 +108,19 @@ impl CommittedLog {
         if offsets.is_empty() { &[] } else { &later[..count] }
     }
 
-    /// The batch that has this offset.
+    /// Returns the batch that contains `offset`.
     pub(crate) fn at(&self, offset: i64) -> Option<&Arc<DumpedBatch>> {
         self.within(offset..offset + 1).first()
     }
 
-    /// The records at these offsets, markers included.
+    /// Returns the records in the range `offsets`, including transaction markers.
     pub(crate) fn records(&self, offsets: Range<i64>) -> impl Iterator<Item = Record> {
         let records = self.within(offsets.clone()).iter().flat_map(|batch| records_of(batch));
         records.filter(move |record| offsets.contains(&record.offset.0))
     }
 
-    /// Whether readers of committed records get the records of a batch. `None` if no marker is known to have decided that.
+    /// Whether `read_committed` consumers receive the records of `batch`. `None` if the batch is transactional
+    /// and its marker has not been seen.
     pub(crate) fn is_visible(&self, batch: &DumpedBatch) -> Option<bool> {
         let attributes = batch.header.attributes;
         if attributes.is_control() || !attributes.is_transactional() {
@@ -124,9 +129,10 @@ impl CommittedLog {
         self.outcomes.get(&batch.header.base_offset.0).map(|marker| *marker == Marker::Commit)
     }
 
-    /// O75: a copy of a compacted log that ends at `end` has the value that each key had there.
+    /// Checks that a copy of this compacted log that ends at `end` has the value that each key had at that
+    /// offset (O75).
     ///
-    /// `copy` has the offset of each key's newest committed record in the copy, tombstones included.
+    /// `copy` maps each key to the offset of its newest committed record in the copy, including tombstones.
     pub(crate) fn has_values_at(&self, end: i64, copy: &SortedMap<bytes::Bytes, i64>) -> Result<(), String> {
         let mut newest = SortedMap::new();
         for batch in self.within(0..end).iter().filter(|batch| self.is_visible(batch) == Some(true)) {
@@ -135,7 +141,7 @@ impl CommittedLog {
         }
         for (key, (offset, is_tombstone)) in newest {
             let found = copy.get(key);
-            // A newer record, or the tombstone of a key that is gone, may lie in a gap.
+            // A gap may contain a newer record, or the tombstone of a key that the copy lacks.
             let is_gone = found.is_none() && (is_tombstone || offset < self.whole_from);
             if !is_gone && found.is_none_or(|found| *found < offset) {
                 return Err(format!(
@@ -147,7 +153,8 @@ impl CommittedLog {
     }
 }
 
-/// The records of a batch that was decoded before.
+/// Returns the records of a batch. Ignores decoding errors, because the batch was already decoded when it was
+/// dumped.
 pub(crate) fn records_of(batch: &DumpedBatch) -> impl Iterator<Item = Record> + use<> {
     batch::records(&batch.bytes).into_iter().flatten().flatten()
 }

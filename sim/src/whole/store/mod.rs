@@ -1,7 +1,10 @@
-//! The object store of a cluster of whole nodes, and what the oracles know beside it.
+//! The object store of a full-node cluster, and the ground truth that the tiering oracles use.
 //!
-//! [`crate::shared::tier`] is the model of the store. Here it gets madsim's time, and the run keeps two records: what was committed
-//! ([`committed`]), which is the log without a store, and what the newest pointers name ([`stored`]).
+//! [`crate::shared::tier`] models the store. This module runs that model on madsim's clock, and maintains two
+//! views of each partition:
+//!
+//! - [`committed`] has all committed batches, which is the log as it would be without a store.
+//! - [`stored`] has the batches that the newest manifest pointer references.
 
 pub(crate) mod committed;
 mod node;
@@ -26,7 +29,7 @@ use stored::StoredLogs;
 
 pub(crate) use node::{SimClock, open_store};
 
-/// The topics that may be tiered from their creation on.
+/// The topics for which a run may enable tiering at creation.
 const TIERED_AT_FIRST: [&str; 10] = [
     "orders",
     "retained",
@@ -40,18 +43,19 @@ const TIERED_AT_FIRST: [&str; 10] = [
     ARCHIVE,
 ];
 
-/// The settings of a topic, as a client sends them.
+/// Topic settings as the name and value pairs that a client sends.
 pub(crate) type Settings = Vec<(&'static str, &'static str)>;
 
-/// The store of a run.
+/// The simulated object store of one run, with the run's tiering settings and the ground truth for the tiering
+/// oracles.
 #[derive(Debug)]
 pub(crate) struct RunStore {
-    /// The bucket, with its faults.
+    /// The simulated bucket, which also injects the store's faults.
     pub(crate) model: SharedStore,
     pub(crate) clock: Arc<SimClock>,
-    /// `highwater.tiering.read.memory.bytes`
+    /// The nodes' value of `highwater.tiering.read.memory.bytes` in this run.
     pub(crate) read_memory_bytes: u64,
-    /// `highwater.tiering.block.bytes`
+    /// The nodes' value of `highwater.tiering.block.bytes` in this run.
     pub(crate) block_bytes: u64,
     topics: SortedMap<&'static str, Settings>,
     committed: Mutex<SortedMap<PartitionKey, CommittedLog>>,
@@ -59,14 +63,14 @@ pub(crate) struct RunStore {
 }
 
 impl RunStore {
-    /// Draws a store, and adds the settings that go with it to those of the nodes.
+    /// Creates a store with random faults and settings, and adds the node settings for tiering to `config`.
     pub(crate) fn draw(rng: &mut Rng, config: &mut ConfigMap) -> Self {
         for (name, values) in SMALL_STORE {
             config.insert(name.to_owned(), (*rng.pick(values)).to_owned());
         }
         let mut topics = SortedMap::new();
         for name in TIERED_AT_FIRST {
-            // The operator may turn the others on later.
+            // The operator may enable tiering for the other topics later.
             if name == "last-resort" || rng.happens(800) {
                 topics.insert(name, draw_tiering(rng));
             }
@@ -84,29 +88,33 @@ impl RunStore {
         }
     }
 
-    /// The settings that a new topic of this name gets beside its own.
+    /// Returns the tiering settings to add when `topic` is created. Empty if the topic does not start out
+    /// tiered.
     pub(crate) fn settings_of(&self, topic: &str) -> &[(&'static str, &'static str)] {
         self.topics.get(topic).map_or(&[], Vec::as_slice)
     }
 
-    /// What was committed, by partition. A partition that may lose committed records is not among them.
+    /// Locks and returns the committed batches by partition. Partitions that may lose committed records are
+    /// omitted.
     pub(crate) fn committed(&self) -> MutexGuard<'_, SortedMap<PartitionKey, CommittedLog>> {
         self.committed.lock()
     }
 
-    /// What the newest pointers name.
+    /// Locks and returns the batches that the newest manifest pointers reference.
     pub(crate) fn stored(&self) -> MutexGuard<'_, StoredLogs> {
         self.stored.lock()
     }
 
-    /// The cluster is lost. Returns what it had committed.
+    /// Resets the ground truth because the cluster is lost and will be restored from the store. Returns the
+    /// logs that the lost cluster had committed.
     pub(crate) fn forget_cluster(&self) -> SortedMap<PartitionKey, CommittedLog> {
         *self.stored() = StoredLogs::of_restored_cluster();
         let mut logs = self.committed();
         std::mem::take(&mut *logs)
     }
 
-    /// Copies what a replica has committed since anybody looked. The node's disk must not be frozen.
+    /// Copies a replica's newly committed batches into the ground truth, and checks them. The node's disk must
+    /// not be frozen.
     pub(crate) fn learn(&self, world: &World, node: i32, partition: &Partition) {
         let key = key_of(partition.id());
         let mut history = world.history();
@@ -119,13 +127,13 @@ impl RunStore {
         }
         let mut logs = self.committed();
         let log = logs.entry(key).or_default();
-        // A broken cell is complained of elsewhere.
+        // Another oracle reports a broken cell.
         let _ = partition.inspect(|replica, on_disk| log.learn(replica, on_disk));
         log.judge_new_batches(partition.topic(), key, &mut history);
     }
 }
 
-/// Settings that turn tiering on, and keep little on the disk.
+/// Returns random topic settings that enable tiering with a small local retention.
 pub(crate) fn draw_tiering(rng: &mut Rng) -> Settings {
     let mut settings = vec![("remote.storage.enable", "true"), ("remote.log.copy.disable", "false")];
     settings.extend(*rng.pick(&[
@@ -137,7 +145,7 @@ pub(crate) fn draw_tiering(rng: &mut Rng) -> Settings {
     settings
 }
 
-/// A partition's place in the history.
+/// Returns the key under which the history records a partition.
 pub(crate) const fn key_of(id: TopicPartition) -> PartitionKey {
     (Uuid(id.topic_id.0), id.partition.0)
 }

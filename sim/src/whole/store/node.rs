@@ -1,4 +1,4 @@
-//! One process's way to the store, on madsim's time.
+//! The object store client of one simulated node, which runs on madsim's clock.
 
 use super::RunStore;
 use crate::shared::disk::SimDisk;
@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The store's time. Hours that the nodes skip do not pass on it.
+/// The clock of the simulated object store. It does not advance when a run skips hours on the nodes' clocks.
 #[derive(Debug)]
 pub(crate) struct SimClock(Instant);
 
@@ -36,19 +36,22 @@ impl StoreClock for SimClock {
 }
 
 impl RunStore {
-    /// The store as a node sees it. Node 0 is the operator's machine.
+    /// Returns a client through which `node` accesses the store. Node 0 is the operator's machine.
     pub(crate) fn client(&self, node: i32) -> StoreClient {
         StoreClient { store: self.model.clone(), node: node as usize, clock: self.clock.clone() }
     }
 }
 
-/// How the process on this disk opens the run's store, if there is one.
+/// Returns the function with which the node on `disk` opens the run's object store, or `None` if the run has no
+/// store.
 pub(crate) fn open_store(world: &Arc<World>, node: i32, disk: &SimDisk) -> Option<OpenStore> {
     let client = world.store()?.client(node);
     let store = NodeStore { client, node, world: Arc::downgrade(world), disk: disk.clone() };
     Some(Arc::new(move |_| Ok(Arc::new(store.clone()))))
 }
 
+/// A node's handle to the simulated store. It traces each request, and updates the ground truth before each
+/// upload.
 #[derive(Clone)]
 struct NodeStore {
     client: StoreClient,
@@ -64,7 +67,8 @@ impl fmt::Debug for NodeStore {
 }
 
 impl NodeStore {
-    /// A frozen disk stands for a machine that has lost power, so nothing leaves it any more.
+    /// Runs a store request and traces its outcome. If the disk is frozen, the machine has lost power, so the
+    /// request is never sent and never completes.
     fn send<T: Send + 'static>(&self, verb: &'static str, name: &str, request: Pending<T>) -> Pending<T> {
         let (this, name) = (self.clone(), name.to_owned());
         Box::pin(async move {
@@ -83,7 +87,8 @@ impl NodeStore {
         })
     }
 
-    /// Records may leave the disk soon after their upload, before the next regular look at the nodes.
+    /// Copies the committed batches of the partition that the object `name` belongs to into the ground truth.
+    /// Uploaded records may be deleted from the disk before the next regular poll of the nodes.
     fn learn_log_of(&self, name: &str) -> Option<()> {
         let (world, object) = (self.world.upgrade()?, ObjectName::parse(name)?);
         let node = world.history().nodes.get(&self.node)?.upgrade()?;

@@ -1,4 +1,5 @@
-//! What the newest pointer of each partition names, and the whole log of a replica: that, and what its disk has.
+//! Tracks and audits the chunks that each partition's newest manifest pointer references. Combines them with a
+//! replica's local log to reconstruct the complete log.
 
 use super::{RunStore, key_of};
 use crate::shared::check::dump::{DumpedBatch, LogDump};
@@ -13,31 +14,33 @@ use highwater_core::tier::{ObjectId, Pointer};
 use highwater_tier::list::Entry;
 use std::sync::Arc;
 
-/// The batches of a piece, each with whether the piece calls it aborted.
+/// The batches of a chunk, each with a flag that is `true` if the chunk marks the batch as aborted.
 type Batches = Vec<(Arc<DumpedBatch>, bool)>;
 
-/// What the store has of all partitions.
+/// The decoded contents of the object store for all partitions, according to their newest manifest pointers.
 #[derive(Debug, Default)]
 pub(crate) struct StoredLogs {
     audit: Audit,
-    /// The first pointer of each partition names pieces of a lost cluster.
+    /// Whether the cluster was restored from the store, so that the first manifest pointer of each partition
+    /// references chunks that the lost cluster wrote.
     is_restored: bool,
-    /// The pieces of each partition's newest pointer, by their first offset.
+    /// The chunks that each partition's newest manifest pointer references, by start offset and object id.
     pieces: SortedMap<TopicPartition, SortedMap<(Offset, ObjectId), Batches>>,
 }
 
 impl StoredLogs {
-    /// Those of a cluster that is still to be restored.
+    /// Returns the empty state for a cluster that is about to be restored from the store.
     pub(super) fn of_restored_cluster() -> Self {
         Self { is_restored: true, ..Self::default() }
     }
 
-    /// The newest pointer that any node was seen to have.
+    /// Returns the partition's newest manifest pointer seen on any node, or `Pointer::NONE` if none was seen.
     pub(crate) fn pointer(&self, id: TopicPartition) -> Pointer {
         self.audit.seen(id).copied().unwrap_or(Pointer::NONE)
     }
 
-    /// The batches that this pointer names, each with whether its piece calls it aborted.
+    /// Returns the batches that the partition's newest manifest pointer references, each with whether its chunk
+    /// marks it as aborted.
     pub(crate) fn batches(&self, id: TopicPartition) -> impl Iterator<Item = &(Arc<DumpedBatch>, bool)> {
         self.pieces.get(&id).into_iter().flat_map(SortedMap::values).flatten()
     }
@@ -55,7 +58,7 @@ impl StoredLogs {
         Ok(())
     }
 
-    /// The offset of each key's newest committed record.
+    /// Returns the offset of each key's newest committed record in the partition's stored chunks.
     fn newest_of_keys(&self, id: TopicPartition) -> SortedMap<bytes::Bytes, i64> {
         let committed = self.batches(id).filter(|(_, is_aborted)| !is_aborted);
         committed.flat_map(|(batch, _)| &batch.keys).map(|(key, offset, _)| (key.clone(), *offset)).collect()
@@ -72,7 +75,8 @@ fn decode(piece: &StoredPiece) -> Result<Batches, String> {
 }
 
 impl RunStore {
-    /// Looks at the pointers of the newest metadata, and then at what the store has deleted (O70, O72, O75).
+    /// Audits the new manifest pointers in `image` (O70, O72, O75), and forgets the partitions that no longer
+    /// have a pointer.
     pub(crate) fn follow_image(&self, world: &World, image: &MetadataImage) {
         for (id, pointer) in image.pointers() {
             let topic = image.topic_by_id(id.topic_id).expect("a pointer belongs to a topic");
@@ -83,7 +87,8 @@ impl RunStore {
         stored.pieces.retain(|id, _| image.pointer(*id).is_some());
     }
 
-    /// O72: no pointer names what the store has deleted since the last call.
+    /// Checks that no manifest pointer references an object that was deleted from the store since the last call
+    /// (O72).
     pub(crate) fn judge_deletions(&self, world: &World) {
         let deleted = self.model.lock().take_deleted();
         let verdict = deleted.iter().try_for_each(|name| self.stored().audit.deleted(name));
@@ -109,7 +114,7 @@ impl RunStore {
     fn audit(&self, topic: &str, id: TopicPartition, pointer: &Pointer) -> Result<(), Complaint> {
         let (model, logs, mut stored) = (self.model.lock(), self.committed(), self.stored());
         let (log, is_compacted) = (logs.get(&key_of(id)), COMPACTED.contains(&topic));
-        // New pieces lie behind the old ones, or replace them from the log start on.
+        // New chunks either follow the old ones, or replace them from the log start on.
         let compared_from = stored.pointer(id).end.0;
         let is_of_lost_cluster = stored.is_restored && stored.pointer(id).version == 0;
         let log = if is_of_lost_cluster { None } else { log };
@@ -125,20 +130,22 @@ impl RunStore {
         }
     }
 
-    /// A replica's log from its start on: what only the store has, and then `local`.
+    /// Returns a replica's log from its log start: the batches that only the store has, followed by the `local`
+    /// log.
     pub(crate) fn whole_log(&self, world: &World, partition: &Partition, local: &LogDump) -> LogDump {
         let id = partition.id();
         let Ok((own, log_start)) = partition.inspect(|replica, _| (*replica.pointer(), replica.log_start()))
         else {
             return local.clone();
         };
-        // A single node commits a pointer by itself, so it may be newer than the last look.
+        // A single node commits a pointer without waiting for peers, so its pointer may be newer than the last
+        // poll.
         if world.hosts.len() == 1 {
             self.follow(world, partition.topic(), id, &own);
         }
         let stored = self.stored();
         let pointer = stored.pointer(id);
-        // A replica that was just opened has no pointer yet, and knows only where its disk begins.
+        // A replica that was just opened has no pointer yet, and knows only its local log start.
         let start = if own.version == 0 { pointer.start } else { pointer.start.max(log_start) }.0;
         if !pointer.is_tiered() || local.start <= start || pointer.end.0 < local.start {
             return local.clone();

@@ -1,4 +1,4 @@
-//! What members of a share group say of their records, in each form that a request allows.
+//! Builds the acknowledgements of share group members, in every form that the protocol allows.
 
 use crate::shared::check::sharing::Verdict;
 use crate::shared::rng::Rng;
@@ -9,13 +9,14 @@ use highwater_protocol::messages::{
     AcknowledgePartition, AcknowledgementBatch, AcknowledgementReason, ShareFetchRequestFetchPartition,
 };
 
-/// The epoch of a request that ends its session, or its membership.
+/// The epoch with which a request closes a share session or leaves a share group.
 pub(super) const LAST_EPOCH: i32 = -1;
 
-/// The records that a member has, by partition and offset.
+/// The records that a share group member has acquired, by partition and offset.
 pub(super) type AcquiredRecords = SortedMap<(i32, i64), Held>;
 
-/// What becomes of a record that a member has.
+/// A record that a share group member has acquired: when it was acquired, and how the member will acknowledge
+/// it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Held {
     pub(super) since: Instant,
@@ -55,7 +56,8 @@ pub(super) fn renews(held: &AcquiredRecords) -> bool {
     held.values().any(|held| held.kind == Kind::Renew)
 }
 
-/// Records are named one by one, or in ranges with one kind for all or one for each.
+/// Builds the acknowledgement batches of each partition. Adjacent offsets are merged into ranges at random; a
+/// range has either one type for all offsets or one type per offset.
 pub(super) fn by_partition(held: &AcquiredRecords, rng: &mut Rng) -> Vec<AcknowledgePartition> {
     let joins_permille = *rng.pick(&[0, 700, 1000]);
     let mut partitions: SortedMap<i32, Vec<AcknowledgementBatch>> = SortedMap::new();
@@ -87,7 +89,8 @@ pub(super) fn by_partition(held: &AcquiredRecords, rng: &mut Rng) -> Vec<Acknowl
         .collect()
 }
 
-/// The same as a part of a fetch, which also names the `added` partitions.
+/// Builds the partitions of a ShareFetch request: the acknowledgements for `acquired`, plus the `added`
+/// partitions.
 pub(super) fn in_fetch(
     held: &AcquiredRecords,
     added: &[i32],

@@ -1,4 +1,5 @@
-//! What an operator does meanwhile: topics come and go, records are deleted, settings change.
+//! Admin requests for simulated clients, and an operator that creates and deletes topics, deletes records and
+//! changes settings during a run.
 
 use super::reading::{EARLIEST, list_offset};
 use crate::whole::client::{Client, To, TopicInfo};
@@ -15,10 +16,11 @@ use highwater_protocol::{ErrorCode, Uuid};
 /// The resource type of topics in configuration requests.
 pub(crate) const TOPIC_RESOURCE: i8 = 2;
 
-/// How many topics are made to which nobody writes.
+/// The maximum number of idle topics, which no producer writes to, that a run creates.
 const IDLE_TOPICS_MAX: usize = 5;
 
-/// Creates a topic, or finds it if an answer was lost.
+/// Creates a topic, retrying until it exists, and returns its metadata. Tolerates lost responses. Returns
+/// `None` if the run stops first.
 pub async fn create(
     client: &mut Client,
     name: &str,
@@ -39,7 +41,8 @@ pub async fn create(
     create_as(client, topic, partitions).await
 }
 
-/// As [`create`], with everything said. A run with an object store adds the settings of tiering that it has drawn.
+/// Like [`create`], but the caller specifies the complete `CreatableTopic`. In a run with an object store, adds
+/// the topic's tiering settings.
 pub async fn create_as(client: &mut Client, mut topic: CreatableTopic, partitions: i32) -> Option<TopicInfo> {
     let name = topic.name.clone();
     for (setting, value) in client.world.store().map_or(&[][..], |store| store.settings_of(&name)) {
@@ -71,7 +74,8 @@ async fn find(client: &mut Client, name: &str, partitions: i32) -> Option<TopicI
     None
 }
 
-/// Asks once for a topic that may not be there.
+/// Sends one Metadata request for the topic `name`. Returns `None` if the topic does not exist or the request
+/// fails.
 pub async fn look_up(client: &mut Client, name: &str) -> Option<TopicInfo> {
     let found = describe(client, name).await.filter(|found| !found.error_code.is_error())?;
     Some(TopicInfo { name: name.to_owned(), id: found.topic_id, partitions: found.partitions.len() as i32 })
@@ -84,7 +88,8 @@ async fn describe(client: &mut Client, name: &str) -> Option<MetadataResponseTop
     client.ask(To::Any, &request).await?.topics.into_iter().next()
 }
 
-/// Sets what a topic or a group is to have; nothing if no answer comes.
+/// Changes settings of a topic or group with IncrementalAlterConfigs. Returns the error code, or `None` if no
+/// response arrives.
 pub async fn configure(
     client: &mut Client,
     (resource_type, name): (i8, &str),
@@ -107,7 +112,7 @@ pub async fn configure(
     Some(code)
 }
 
-/// Makes topics now and then, while others write to theirs: nobody ever writes to these.
+/// Creates topics that no producer writes to, at random intervals while other topics receive writes.
 pub async fn make_idle_topics(mut client: Client) {
     for number in 1..=IDLE_TOPICS_MAX {
         client.rest(100, 2000).await;
@@ -119,33 +124,36 @@ pub async fn make_idle_topics(mut client: Client) {
     }
 }
 
-/// Asks for a group's coordinator until there is one: the first to ask makes the internal topic.
+/// Retries FindCoordinator until `group` has a coordinator. The first such request makes the cluster create the
+/// internal offsets topic.
 pub async fn find_coordinator(client: &mut Client, group: &str) {
     while !client.world.is_stopping() && client.coordinator(group).await.is_none() {}
 }
 
+/// A simulated operator that deletes records, changes topic settings, and repeatedly creates and deletes a
+/// topic.
 #[derive(Debug)]
 pub struct Operator {
     client: Client,
     topic: TopicInfo,
     round: u64,
-    /// Of a thousand rounds, in so many something is done.
+    /// The probability, in permille, that the operator acts in a round.
     acts_permille: u32,
 }
 
 impl Operator {
-    /// An operator that works on a topic of the other clients, and on one of its own.
+    /// Creates an operator that administers `topic`, which other clients use, and a topic of its own.
     pub const fn new(client: Client, topic: TopicInfo) -> Self {
         Self { client, topic, round: 0, acts_permille: 1000 }
     }
 
-    /// One who lets most rounds pass: of a thousand, all but so many.
+    /// Makes the operator act in only `action_permille` of a thousand rounds, and skip the others.
     #[must_use]
     pub fn rarely(self, acts_permille: u32) -> Self {
         Self { acts_permille, ..self }
     }
 
-    /// Works until the run stops.
+    /// Performs random admin operations until the run stops.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
             if self.acts_permille == 1000 || self.client.rng.happens(self.acts_permille) {
@@ -161,7 +169,8 @@ impl Operator {
             0 => self.delete_records().await,
             1 => self.configure().await,
             _ => {
-                // Nobody to tell: a lost answer ends the round, and the next goes on from what is there.
+                // A failure needs no handling: a lost response ends the round, and the next round continues
+                // from the topic's current state.
                 let _ = self.come_and_go().await;
             }
         }
@@ -203,7 +212,8 @@ impl Operator {
         }
     }
 
-    /// The request named no leader epoch, so in which one it was answered is seen only now.
+    /// Queries the log start offset after a DeleteRecords request, and records the leader epoch in which the
+    /// deletion is visible. DeleteRecords itself carries no leader epoch.
     async fn look_at_start(&mut self, partition: i32, removed_before: i64, losses: u64) {
         let Some(start) = list_offset(&mut self.client, &self.topic, partition, EARLIEST).await else {
             return;
@@ -249,13 +259,14 @@ impl Operator {
         }
     }
 
-    /// A topic of the operator's own is made, written, read and removed, again and again under one name (O12).
+    /// Creates, writes to, reads and deletes the operator's own topic. Every round reuses the same topic name
+    /// (O12).
     async fn come_and_go(&mut self) -> Option<()> {
         let topic = create(&mut self.client, "comes-and-goes", 1, &[]).await?;
         let value = format!("round {}", self.round);
         let losses = self.client.world.history().losses;
         let offset = self.write(&topic, &value).await?;
-        // A fetch of cold records brings only one block.
+        // A fetch of records from the object store returns only one block.
         let from = if self.client.world.store().is_some() { offset } else { 0 };
         self.read(&topic, from, losses, &value).await?;
         self.delete(&topic).await
@@ -264,7 +275,7 @@ impl Operator {
     async fn write(&mut self, topic: &TopicInfo, value: &str) -> Option<i64> {
         let mut builder = Builder::new(Codec::None);
         builder.push(highwater_broker::runtime::clock::Clock::wall(), None, Some(value.as_bytes()), &[]);
-        // Whatever else lies in this topic is of another one of its name (O12, O17).
+        // Any other record in this topic must come from an earlier topic with the same name (O12, O17).
         self.client.world.history().sends(topic, value);
         let records = Some(builder.build().bytes().clone());
         let request = ProduceRequest {
@@ -298,14 +309,14 @@ impl Operator {
         };
         let answer = self.client.ask(To::Leader(topic.key(0)), &request).await?;
         let data = answer.responses.first()?.partitions.first()?;
-        // A leader that has just been elected may not know yet what is committed.
+        // A newly elected leader may not know the high watermark yet.
         if data.error_code.is_error() || data.high_watermark <= fetch_offset {
             self.client.heed(data.error_code);
             return None;
         }
         let records = data.records.clone().unwrap_or_default();
         if records.is_empty() && self.client.world.store().is_some() {
-            return None; // the record is cold already, and the store is slow
+            return None; // the record is already only in the store, and the store is slow
         }
         let is_there = records.windows(value.len()).any(|window| window == value.as_bytes());
         let mut history = self.client.world.history();
@@ -333,7 +344,8 @@ impl Operator {
         Some(())
     }
 
-    /// O12: a topic whose deletion was acknowledged is never there again. Other brokers hear of it a little later.
+    /// Checks that a topic no longer exists once its deletion was acknowledged (O12). Applies only to a single
+    /// node, because other brokers learn of the deletion slightly later.
     async fn is_gone(&mut self, id: Uuid) -> Option<()> {
         if self.client.world.hosts.len() > 1 {
             return Some(());
@@ -346,7 +358,7 @@ impl Operator {
         };
         let answer = self.client.ask(To::Any, &request).await?;
         if answer.topics.first()?.error_code == ErrorCode::None {
-            self.client.world.history().complain("O12", "a topic is there after its deletion");
+            self.client.world.history().complain("O12", "a topic still exists after its deletion");
         }
         Some(())
     }

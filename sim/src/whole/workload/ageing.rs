@@ -1,4 +1,5 @@
-//! The client's side of O50: a group that commits once and is then left alone. `cluster::days` lets the time pass.
+//! The clients for the offset retention check (O50): a group that commits once and then stays idle.
+//! `cluster::days` advances the time.
 
 use super::group::{self, Member};
 use super::mortal::MORTAL;
@@ -9,12 +10,13 @@ use std::sync::Arc;
 
 pub const GROUP: &str = "group-ageing";
 
-/// What it commits.
+/// The offset that the groups of this module commit.
 pub const OFFSET: i64 = 7;
 
 const TRIES_MAX: usize = 300;
 
-/// A member joins, commits and dies.
+/// Joins `GROUP` with one member, commits `OFFSET`, and drops the member without leaving the group. Returns
+/// `None` if a step fails.
 pub async fn commit(world: Arc<World>, rng: Rng, topic: TopicInfo) -> Option<()> {
     let mut member = Member::new(Client::new(&world, rng, MORTAL), GROUP.to_owned(), topic);
     let joined = match member.join().await {
@@ -28,10 +30,11 @@ pub async fn commit(world: Arc<World>, rng: Rng, topic: TopicInfo) -> Option<()>
     (!answer.topics.first()?.partitions.first()?.error_code.is_error()).then_some(())
 }
 
-/// The group whose rebalance does not end.
+/// The id of the group that stays in a rebalance while its offset's retention time passes.
 pub const RESTLESS: &str = "group-restless";
 
-/// A member commits for a minute, in a topic that it does not read. It starts a rebalance that takes half an hour.
+/// Commits an offset with a retention time of one minute, for a topic that the member does not subscribe to.
+/// Then starts a rebalance that lasts half an hour.
 pub async fn commit_and_rebalance(client: Client, topic: TopicInfo) -> Option<()> {
     let other = TopicInfo { name: "other".into(), ..topic.clone() };
     let mut member = Member::new(client, RESTLESS.to_owned(), other);
@@ -49,7 +52,8 @@ pub async fn commit_and_rebalance(client: Client, topic: TopicInfo) -> Option<()
     (member.join().await?.generation_id > joined.generation_id && is_committed).then_some(())
 }
 
-/// O20: while that rebalance lasts, nobody knows which topics the group will read, so its offset stays.
+/// Checks that `REBALANCING_GROUP` retains its offset during its rebalance, because the coordinator does not
+/// yet know which topics the group will read (O20).
 pub async fn check_restless(mut client: Client, topic: TopicInfo) -> Option<()> {
     let found = group::committed(&mut client, RESTLESS, &[topic], &[0]).await?;
     let request = DescribeGroupsRequest { groups: vec![RESTLESS.into()], ..Default::default() };
@@ -60,7 +64,8 @@ pub async fn check_restless(mut client: Client, topic: TopicInfo) -> Option<()> 
     Some(())
 }
 
-/// The committed offset, once a coordinator tells it.
+/// Fetches the committed offset of `GROUP`, retrying until a coordinator responds. Returns `None` after
+/// `TRIES_MAX` attempts.
 pub async fn committed(mut client: Client, topic: TopicInfo) -> Option<i64> {
     for _ in 0..TRIES_MAX {
         if let Some(found) = group::committed(&mut client, GROUP, std::slice::from_ref(&topic), &[0]).await {

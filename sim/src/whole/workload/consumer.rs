@@ -1,4 +1,4 @@
-//! Consumers that assign partitions to themselves and read them over and over, with a fetch session or without.
+//! Consumers that assign partitions to themselves and read them repeatedly, with or without a fetch session.
 
 use super::reading::{EARLIEST, LATEST, Listed, list_offset};
 use crate::shared::check::records;
@@ -11,60 +11,66 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ApiKey, ErrorCode};
 
-/// A consumer of all partitions of a topic.
+/// A simulated consumer that reads all partitions of one topic without a group, and checks every response
+/// against the history.
 #[derive(Debug)]
 pub struct Consumer {
     client: Client,
     topic: TopicInfo,
-    /// Where each partition is read next; a partition without a position asks for the earliest offset first.
+    /// The next fetch position of each partition. For a partition without a position, the consumer first
+    /// queries the earliest offset.
     positions: SortedMap<i32, Position>,
     has_session: bool,
-    /// One with each broker.
+    /// The fetch session with each broker, by broker id.
     sessions: SortedMap<i32, Session>,
 }
 
-/// A fetch session, if its id is not 0.
+/// The consumer's state of its fetch session with one broker. An `id` of 0 means that no session is
+/// established.
 #[derive(Debug, Default)]
 struct Session {
     id: i32,
     epoch: i32,
-    /// What it believes of each partition: position and leader epoch.
+    /// The fetch offset and leader epoch that the broker's session has cached for each partition.
     known: SortedMap<i32, (i64, i32)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Position {
     offset: i64,
-    /// The power cuts that had taken something when the position was taken.
+    /// The value of `History::losses`, the number of power losses that destroyed data, when the consumer
+    /// obtained this position.
     losses: u64,
 }
 
-/// What was known when a request left.
+/// A snapshot of the history from just before a request was sent. The oracles check the response against this
+/// snapshot.
 struct Asked {
     losses: u64,
     crashes: u64,
     known: SortedMap<i32, Known>,
 }
 
-/// What clients had been told of a partition.
+/// The offsets of one partition that brokers had reported to clients before a request was sent.
 #[derive(Clone, Debug, Default)]
 struct Known {
     latest_in: SortedMap<i32, i64>,
     high_watermark: (i32, i64),
     removed_in: SortedMap<i32, i64>,
-    /// The leader epoch that the request names.
+    /// The leader epoch that the fetch request carries for this partition, or -1 for none.
     leader_epoch: i32,
 }
 
 impl Consumer {
-    /// A consumer of a topic.
+    /// Creates a consumer of `topic` that uses fetch sessions if `has_session` is set.
     pub fn new(client: Client, topic: TopicInfo, has_session: bool) -> Self {
         Self { client, topic, positions: SortedMap::new(), has_session, sessions: SortedMap::new() }
     }
 
-    /// Reads until the run stops.
+    /// Fetches and checks records until the run stops.
     pub async fn run(mut self) {
-        // A session names its topics by name or by id throughout. Leader epochs came with version 9.
+        // A session must identify its topics either always by name or always by id. Leader epochs require Fetch
+        // v9.
         let (min, max) = *self.client.rng.pick(&[(9, 12), (13, i16::MAX)]);
         self.client.speak(ApiKey::Fetch, min, max);
         while !self.client.world.is_stopping() {
@@ -97,7 +103,8 @@ impl Consumer {
         Asked { losses: history.losses, crashes: history.totals.crashes, known }
     }
 
-    /// Takes the earliest offset as position, and looks at the latest.
+    /// Queries and checks the partition's latest and earliest offsets, and sets the position to the earliest
+    /// offset.
     async fn position(&mut self, partition: i32) {
         let asked = self.asked();
         let Some(latest) = self.list_offset(partition, LATEST).await else { return };
@@ -112,8 +119,8 @@ impl Consumer {
         list_offset(&mut self.client, &self.topic, partition, timestamp).await
     }
 
-    /// O5: a leader's latest offset is not below what any leader up to its own epoch had told. One that was deposed and
-    /// does not know it may be behind those after it, for clients that know it neither.
+    /// Checks that a leader's latest offset is not below any that was reported in its own or an earlier epoch
+    /// (O5). A deposed leader may lag its successors while neither it nor the client knows of the election.
     fn told_latest(&self, partition: i32, told: Listed, asked: &Asked) {
         let mut history = self.client.world.history();
         if history.losses != asked.losses {
@@ -125,7 +132,8 @@ impl Consumer {
         history.partition(self.topic.key(partition)).told_latest(told.leader_epoch, told.offset);
     }
 
-    /// A high watermark that a leader tells in the epoch that it was asked under.
+    /// Checks that a reported high watermark has not decreased within the request's leader epoch (O5), and
+    /// records it in the history.
     fn told_high_watermark(&self, partition: i32, told: i64, asked: &Asked) {
         let mut history = self.client.world.history();
         let Some(before) = asked.known.get(&partition).filter(|_| history.losses == asked.losses) else {
@@ -140,8 +148,8 @@ impl Consumer {
         known.high_watermark = known.high_watermark.max((before.leader_epoch, told));
     }
 
-    /// O13: records whose deletion was acknowledged are not there again, for leaders from the one that deleted them on. One
-    /// that was deposed and does not know it still has them.
+    /// Checks that records whose deletion was acknowledged do not reappear on the leader that deleted them or
+    /// on a later leader (O13). A deposed leader that does not know of the election may still have them.
     fn told_earliest(&self, partition: i32, told: Listed, asked: &Asked) {
         let mut history = self.client.world.history();
         if history.losses == asked.losses {
@@ -152,7 +160,8 @@ impl Consumer {
         }
     }
 
-    /// Fetches from one of the brokers that lead something.
+    /// Sends one fetch request to a random broker among the leaders of the consumer's partitions, and handles
+    /// the response.
     async fn fetch(&mut self) {
         let mut asked = self.asked();
         let mut led: SortedMap<i32, Vec<i32>> = SortedMap::new();
@@ -192,7 +201,7 @@ impl Consumer {
         if session.id == 0 {
             session.known.clear();
         }
-        // A partition that has moved away is no longer this broker's.
+        // Remove the partitions that this broker no longer leads from the session.
         let gone: Vec<i32> = session.known.keys().filter(|known| !led.contains(known)).copied().collect();
         session.known.retain(|partition, _| led.contains(partition));
         let mut partitions = Vec::new();
@@ -248,7 +257,8 @@ impl Consumer {
         }
     }
 
-    /// O19: a position is out of range only if it lies outside of the log.
+    /// Drops the partition's position after `OffsetOutOfRange`, and checks that the position really is outside
+    /// the log (O19).
     async fn reset(&mut self, partition: i32, position: Position, asked: &Asked) {
         self.positions.remove(&partition);
         let Some(latest) = self.list_offset(partition, LATEST).await else { return };
@@ -257,8 +267,8 @@ impl Consumer {
         self.told_earliest(partition, earliest, asked);
         let (earliest, latest) = (earliest.offset, latest.offset);
         let mut history = self.client.world.history();
-        // A log start that nobody was promised (retention's, a deletion's without an answer) falls back in a crash, as
-        // Kafka's does, which is checkpointed later.
+        // A log start offset that no client was promised (from retention, or from a deletion without a
+        // response) can regress in a crash. Kafka's can too, because it is checkpointed later.
         let may_be_back = history.totals.crashes != asked.crashes;
         let is_inside = (earliest..=latest).contains(&position.offset);
         if history.losses == position.losses && is_inside && !may_be_back {
@@ -308,7 +318,8 @@ impl Consumer {
     }
 }
 
-/// Reads whole batches; a last one that is cut off is left out, as clients do (KIP-74).
+/// Decodes the complete batches in `bytes` into `records`, and advances `next`. Ignores a truncated last batch,
+/// as Kafka clients do (KIP-74).
 fn take_batches(bytes: &mut Bytes, next: &mut i64, read: &mut Vec<(i64, Bytes)>) -> Result<(), String> {
     while let Ok(header) = BatchHeader::parse(bytes) {
         if header.size_bytes() > bytes.len() {

@@ -1,6 +1,8 @@
-//! Clients that die, stall or fall silent, and the deadlines by which a broker stops waiting for them (O32, O47, O64).
+//! Clients that die, stall or stay silent, and checks of the deadlines at which a broker stops waiting for them
+//! (O32, O47, O64).
 //!
-//! The audits compare what a client sees with the settings, so they also cover the way from a setting to its machine.
+//! The audits compare the timing that a client observes with the settings, so they also verify that each
+//! setting reaches its state machine.
 
 use super::consumer::Consumer;
 use super::lending::Borrower;
@@ -18,18 +20,19 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings of the nodes.
+/// The node settings that the deadline checks rely on.
 pub const CONFIG: [(&str, &str); 1] = [("connections.max.idle.ms", "4000")];
 const IDLE_MS_MAX: u128 = 4000;
 
-/// What the network and a timer may add to a deadline.
+/// The delay that the network and timers may add to a deadline, in milliseconds.
 const SLACK_MS: u128 = 150;
 
 const GROUP: &str = "group-deadlines";
 const LOCK_MS: u128 = 1200;
 const TRIES_MAX: usize = 100;
 
-/// Starts a producer and a consumer that die, a consumer that stalls, and a client that says nothing.
+/// Starts a producer and a consumer that die, a consumer that stalls, and a client that connects but sends
+/// nothing.
 pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let Some(topic) = workload.topics.first() else { return };
     let mut client = |name: &str| Client::new(world, rng.fork(), name);
@@ -47,11 +50,12 @@ fn expect_time(client: &Client, oracle: &'static str, what: &str, took: Duration
         client
             .world
             .history()
-            .complain(oracle, format_args!("{what} after {took:?}, and not after {ms:?} ms"));
+            .complain(oracle, format_args!("{what} after {took:?}, expected {ms:?} ms"));
     }
 }
 
-/// O64: a broker closes a connection that carries no data. Faults may close it sooner, and a node that stands still later.
+/// Opens a connection, sends nothing, and checks that the broker closes it (O64). Faults may close it earlier,
+/// and a paused node may close it later.
 async fn stay_silent(mut client: Client) {
     let Some(connection) = client.connection(To::Any).await else { return };
     let mut undisturbed_since = client.world.now();
@@ -65,7 +69,8 @@ async fn stay_silent(mut client: Client) {
     }
 }
 
-/// O64: a fetch that gets nothing waits as long as it has asked for. Nobody else may write any more.
+/// Checks that a fetch that finds no records waits for its `max_wait_ms` (O64). All producers must have
+/// stopped.
 pub async fn audit_fetch(mut client: Client, topic: TopicInfo) -> Option<()> {
     let end = list_offset(&mut client, &topic, 0, LATEST).await?.offset;
     let asked =
@@ -79,11 +84,12 @@ pub async fn audit_fetch(mut client: Client, topic: TopicInfo) -> Option<()> {
     let answer = client.ask(To::Leader(topic.key(0)), &request).await?;
     client.succeeded(answer.responses.first()?.partitions.first()?.error_code)?;
     let (took, wait_ms) = (client.world.now().since(sent), u128::from(wait_ms));
-    expect_time(&client, "O64", "an empty fetch is answered", took, wait_ms..=wait_ms + SLACK_MS);
+    expect_time(&client, "O64", "an empty fetch returned", took, wait_ms..=wait_ms + SLACK_MS);
     Some(())
 }
 
-/// O64: a partition has forgotten its producers, which have been dead for longer than `producer.id.expiration.ms`.
+/// Checks that partition 0 of `topic` has expired all its producers (O64). The caller ensures that they have
+/// been dead for longer than `producer.id.expiration.ms`.
 pub async fn audit_producers(mut client: Client, topic: TopicInfo) -> Option<()> {
     let topics = vec![wire::DescribeProducersRequestTopicRequest {
         name: topic.name.clone(),
@@ -97,10 +103,11 @@ pub async fn audit_producers(mut client: Client, topic: TopicInfo) -> Option<()>
     Some(())
 }
 
-/// O32: a record goes to another member when the lock of a silent member runs out, and no sooner. O47: the lag is exact.
+/// Checks that another share group member acquires a record when a silent member's lock expires, and no earlier
+/// (O32). Also checks that the group's lag is exact (O47).
 pub async fn audit_lock(mut operator: Client, members: [Client; 2], topic: TopicInfo) -> Option<()> {
     let end = list_offset(&mut operator, &topic, 0, LATEST).await?.offset;
-    // The first request of a share group makes the cluster create the topic of their states.
+    // The first request of a share group makes the cluster create the share state topic, so retry.
     for tries_left in (0..TRIES_MAX).rev() {
         if begin_at(&mut operator, &topic, end).await.is_some() {
             break;
@@ -115,7 +122,7 @@ pub async fn audit_lock(mut operator: Client, members: [Client; 2], topic: Topic
     let reign = operator.world.history().reigns.get(&topic.key(0)).copied();
     silent.join().await?;
     next.join().await?;
-    // A share partition that is open already must follow the setting, too.
+    // A share partition that is already open must also apply the new setting.
     if operator.rng.happens(500) {
         silent.fetch(100).await?;
     }
@@ -123,7 +130,7 @@ pub async fn audit_lock(mut operator: Client, members: [Client; 2], topic: Topic
     let settings = [("share.record.lock.duration.ms", &*lock_ms)];
     let code = admin::configure(&mut operator, (GROUP_RESOURCE, GROUP), &settings).await?;
     operator.succeeded(code)?;
-    // Brokers hear of the setting a little later.
+    // Brokers learn of the new setting slightly later.
     operator.rest(300, 300).await;
 
     operator.world.history().sends(&topic, "locked");
@@ -140,14 +147,15 @@ pub async fn audit_lock(mut operator: Client, members: [Client; 2], topic: Topic
     next.fetch(2 * LOCK_MS as i32).await?;
     if operator.world.history().reigns.get(&topic.key(0)).copied() == reign {
         let took = operator.world.now().since(locked);
-        expect_time(&operator, "O32", "a lock ends", took, LOCK_MS..=LOCK_MS + confirmed_after + SLACK_MS);
+        expect_time(&operator, "O32", "a lock expired", took, LOCK_MS..=LOCK_MS + confirmed_after + SLACK_MS);
     }
     silent.leave().await?;
     next.leave().await?;
     forget_position(&mut operator, &topic).await
 }
 
-/// Moves the group to an offset of the first partition.
+/// Sets the share group's start offset in partition 0. Also checks that the unknown partitions in the same
+/// request are rejected (O63).
 async fn begin_at(client: &mut Client, topic: &TopicInfo, start_offset: i64) -> Option<()> {
     let partitions = [0, 99].map(|partition_index| wire::AlterShareGroupOffsetsRequestPartition {
         partition_index,
@@ -166,7 +174,7 @@ async fn begin_at(client: &mut Client, topic: &TopicInfo, start_offset: i64) -> 
         client
             .world
             .history()
-            .complain("O63", format_args!("{GROUP} is moved in unknown partitions: {codes:?}"));
+            .complain("O63", format_args!("wrong error codes for altering offsets of {GROUP} in unknown partitions: {codes:?}"));
     }
     client.succeeded(codes[0])
 }
@@ -181,13 +189,14 @@ async fn forget_position(client: &mut Client, topic: &TopicInfo) -> Option<()> {
     expect_position(client, topic, None).await
 }
 
-/// Compares the group's start offset and lag in the first partition.
+/// Checks that the share group's start offset and lag in partition 0 equal `expected` (O47). `None` expects
+/// that the group has no start offset.
 async fn expect_position(client: &mut Client, topic: &TopicInfo, expected: Option<(i64, i64)>) -> Option<()> {
     let told = positions(client, GROUP, &topic.name).await?;
     let first = told.iter().find(|of| of.partition_index == 0 && of.start_offset >= 0);
     let found = first.map(|of| (of.start_offset, of.lag));
     if found != expected {
-        let what = format_args!("{GROUP} has the start offset and lag {found:?}, and not {expected:?}");
+        let what = format_args!("{GROUP} has the start offset and lag {found:?}, expected {expected:?}");
         client.world.history().complain("O47", what);
     }
     Some(())

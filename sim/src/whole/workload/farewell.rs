@@ -1,7 +1,9 @@
-//! O49: what a share group still owes after its last member has left is done, though nobody reads again.
+//! Checks that a share group writes its dead letters and its state after its last member has left, although no
+//! member fetches again (O49).
 //!
-//! The next member would claim the group's state and catch up on everything. So this group has one member, which leaves in the
-//! middle of its work, and only the dead letters and the coordinator are asked afterwards.
+//! A new member would load the group's state and complete all pending work. So this group has only one member,
+//! which leaves while it has records acquired. Afterwards the check queries only the dead-letter topic and the
+//! coordinator.
 
 use super::acknowledging::{AcquiredRecords, Held, LAST_EPOCH, by_partition, in_fetch};
 use super::admin;
@@ -18,10 +20,11 @@ const GROUP: &str = "group-leavers";
 const MEMBER: &str = "leaver";
 const LETTERS: &str = "dlq.leavers";
 
-/// Looks, 100 ms apart, until all is done.
+/// The maximum number of polls, 100 ms apart, for the group's dead letters and state to be written.
 const LOOKS_MAX: usize = 200;
 
-/// The only member of its group. It works on partition 0.
+/// The only member of a share group. It acquires records from partition 0, gives them up and leaves, to check
+/// O49.
 #[derive(Debug)]
 pub struct Leaver {
     client: Client,
@@ -30,12 +33,13 @@ pub struct Leaver {
 }
 
 impl Leaver {
-    /// A member that has not joined.
+    /// Creates a member that has not joined its group yet.
     pub const fn new(client: Client, topic: TopicInfo) -> Self {
         Self { client, topic, letters: Letters::of(LETTERS) }
     }
 
-    /// Comes and leaves a few times. At first there is no topic for dead letters, so their first write fails.
+    /// Configures the group, then joins and leaves it three times. The dead-letter topic does not exist at
+    /// first, so the first write of a dead letter fails.
     pub async fn run(mut self) {
         let settings = [
             ("share.auto.offset.reset", "earliest"),
@@ -48,7 +52,7 @@ impl Leaver {
         {
             return;
         }
-        // Brokers hear of it a little later.
+        // Brokers learn of the new settings slightly later.
         self.client.rest(500, 500).await;
         for _ in 0..3 {
             if self.visit().await.is_none() {
@@ -63,7 +67,8 @@ impl Leaver {
         let mut held = self.take(0, &AcquiredRecords::new(), Kind::Reject).await?;
         let mut epoch = 1;
         if self.client.rng.happens(300) {
-            // The limit of deliveries gives them up instead.
+            // Release the records twice, so that the delivery count limit dead-letters them instead of a
+            // rejection.
             held.values_mut().for_each(|held| held.kind = Kind::Release);
             let again = self.take(epoch, &held, Kind::Release).await?;
             again.keys().eq(held.keys()).then_some(())?;
@@ -74,7 +79,7 @@ impl Leaver {
         let mut debt = String::new();
         for _ in 0..LOOKS_MAX {
             self.client.rest(100, 100).await;
-            // Another leader knows nothing of the group until a member comes.
+            // A new partition leader does not know the group until a member fetches, so the check ends.
             (self.client.world.history().reigns.get(&self.topic.key(0)) == Some(&reign)).then_some(())?;
             match self.debt(&held).await {
                 Some(owed) => debt = owed,
@@ -120,7 +125,8 @@ impl Leaver {
         answer.responses.pop()?.partitions.pop().filter(|data| !data.acknowledge_error_code.is_error())
     }
 
-    /// Takes records, of which it will say `kind`.
+    /// Sends a ShareFetch that carries `acknowledgements`, and returns the newly acquired records, each to be
+    /// acknowledged as `kind`. Returns `None` if none were acquired.
     async fn take(&mut self, epoch: i32, said: &AcquiredRecords, kind: Kind) -> Option<AcquiredRecords> {
         let runs = self.fetch(epoch, said).await?.acquired_records;
         let held = Held { since: self.client.world.now(), kind };
@@ -128,7 +134,8 @@ impl Leaver {
         (!runs.is_empty()).then(|| offsets.map(|offset| ((0, offset), held)).collect())
     }
 
-    /// Ends the session with its last word in a fetch or in an acknowledgement, or hangs up after that.
+    /// Sends the final acknowledgements, either in a ShareFetch that closes the session, or in a
+    /// ShareAcknowledge followed by a disconnect.
     async fn leave(&mut self, epoch: i32, held: &AcquiredRecords) -> Option<()> {
         if self.client.rng.happens(330) {
             return self.fetch(LAST_EPOCH, held).await.map(drop);
@@ -149,7 +156,8 @@ impl Leaver {
         (!answer.responses.first()?.partitions.first()?.error_code.is_error()).then_some(())
     }
 
-    /// What is still owed for these records.
+    /// Describes a dead letter or state update that is still missing for the `acquired` records. Returns `None`
+    /// if all are written.
     async fn debt(&mut self, held: &AcquiredRecords) -> Option<String> {
         self.letters.read(&mut self.client, &self.topic).await;
         if let Some((_, offset)) =

@@ -1,4 +1,5 @@
-//! Consumer groups: members that rebalance and commit, and a client that uses committed offsets as a register.
+//! Consumer group clients: members that rebalance and commit, and a client that treats a committed offset as a
+//! register.
 
 use crate::shared::check::coordinator;
 use crate::whole::client::{Client, To, TopicInfo};
@@ -12,21 +13,21 @@ use highwater_protocol::{ApiKey, ErrorCode, Message};
 
 const PROTOCOL: &str = "sim";
 
-/// A member of a group.
+/// A simulated member of a consumer group that uses the classic protocol (JoinGroup and SyncGroup).
 #[derive(Debug)]
 pub struct Member {
     pub(super) client: Client,
     pub(super) group: String,
     pub(super) topic: TopicInfo,
     pub(super) member_id: String,
-    /// That of a static member (KIP-345).
+    /// The `group.instance.id` of a static member (KIP-345), or `None` for a dynamic member.
     instance_id: Option<String>,
     pub(super) session_timeout_ms: i32,
     committed: i64,
 }
 
 impl Member {
-    /// A member that has not joined.
+    /// Creates a member that has not joined its group yet. Some members are static, chosen at random.
     pub fn new(mut client: Client, group: String, topic: TopicInfo) -> Self {
         let instance_id = client.rng.happens(300).then(|| client.name.clone());
         if instance_id.is_some() {
@@ -43,7 +44,7 @@ impl Member {
         }
     }
 
-    /// Joins, works and joins again until the run stops.
+    /// Joins the group, heartbeats and commits for a while, and rejoins, until the run stops.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
             let losses = self.client.world.history().losses;
@@ -59,13 +60,13 @@ impl Member {
 
     pub(super) async fn join(&mut self) -> Option<JoinGroupResponse> {
         if self.instance_id.is_some() && self.client.rng.happens(100) {
-            // Its process starts again, and takes its place over.
+            // Simulate a restart of the static member, which then replaces its previous incarnation.
             self.member_id.clear();
         }
         let subscription =
             ConsumerProtocolSubscription { topics: vec![self.topic.name.clone()], ..Default::default() };
         let metadata = subscription.to_versioned_bytes(0).expect("a topic's name is short");
-        // Nobody else offers the second one.
+        // No other member offers the second protocol.
         let protocols = [PROTOCOL, &self.client.name]
             .map(|name| JoinGroupRequestProtocol { name: name.into(), metadata: metadata.clone() });
         let request = JoinGroupRequest {
@@ -99,7 +100,8 @@ impl Member {
         }
     }
 
-    /// The leader hands the partitions out in turn, as bytes that only we read.
+    /// Sends SyncGroup and returns the partitions assigned to this member. The group leader assigns them
+    /// round-robin, in a byte format that only the simulator reads.
     pub(super) async fn sync(&mut self, joined: &JoinGroupResponse) -> Option<Vec<i32>> {
         let members = &joined.members;
         let share = |place: usize| {
@@ -128,7 +130,8 @@ impl Member {
         Some(answer.assignment.iter().map(|partition| i32::from(*partition)).collect())
     }
 
-    /// O22: notes what was assigned, which nobody else may have in this generation.
+    /// Records this member's assignment, and checks that no other member owns the same partitions in this
+    /// generation (O22).
     pub(super) fn own(&self, losses: u64, generation: i32, assigned: &[i32]) {
         self.client.note(format_args!("{} generation {generation}: {assigned:?}", self.group));
         let mut history = self.client.world.history();
@@ -197,7 +200,7 @@ impl Member {
     }
 }
 
-/// A commit of offsets by partition.
+/// Builds an OffsetCommit request for `offsets`, which are pairs of partition index and offset.
 pub(crate) fn commit(
     group: &str,
     topic: &TopicInfo,
@@ -224,7 +227,8 @@ pub(crate) fn commit(
     }
 }
 
-/// The committed offsets of these partitions, each with its partition, topic by topic. Nothing after any error.
+/// Fetches a group's committed offsets for `partitions` of each topic. Returns pairs of partition index and
+/// offset, topic by topic, or `None` after any error.
 pub(crate) async fn committed(
     client: &mut Client,
     group: &str,
@@ -262,7 +266,8 @@ pub(crate) async fn committed(
     codes.iter().all(|code| !code.is_error()).then_some(offsets)
 }
 
-/// Commits rising offsets for a group without members, one at a time, and reads them back (O20).
+/// A client that commits increasing offsets for a group without members, one at a time, and checks that
+/// fetching them behaves like reading a register (O20).
 #[derive(Debug)]
 pub struct RegisterClient {
     client: Client,
@@ -272,12 +277,12 @@ pub struct RegisterClient {
 }
 
 impl RegisterClient {
-    /// A client of a group that is its alone.
+    /// Creates a client for `group`, which no other client may use.
     pub const fn new(client: Client, group: String, topic: TopicInfo) -> Self {
         Self { client, group, topic, next: 1 }
     }
 
-    /// Commits and reads until the run stops.
+    /// Commits and fetches offsets at random until the run stops.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
             if self.client.rng.happens(500) {

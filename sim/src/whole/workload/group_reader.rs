@@ -1,8 +1,8 @@
-//! Members of a group that read what they are assigned and commit how far they came, as consumers do.
+//! Consumer group members that read their assigned partitions and commit their positions, as real consumers do.
 //!
-//! They begin where the group's last commit says, so that a commit that is lost, or that a member of an older generation
-//! slipped in, shows (O20, O21, O22). Now and then one sends a commit again that is of the generation before: a thread
-//! that slept through the rebalance (OF-01).
+//! Each member starts at the group's last committed offset. This exposes a lost commit, or a commit accepted
+//! from a member of an older generation (O20, O21, O22). Occasionally a member resends a commit of the previous
+//! generation, like a thread that slept through the rebalance (OF-01).
 
 use super::group::{self, Member};
 use super::reading::{EARLIEST, list_offset, read_from};
@@ -13,7 +13,7 @@ use highwater_core::batch::Record;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 
-/// A commit that was sent.
+/// The contents of an OffsetCommit request, retained so that the member can resend it in a later generation.
 #[derive(Clone, Debug)]
 struct Sent {
     generation: i32,
@@ -21,7 +21,7 @@ struct Sent {
     offsets: Vec<(i32, i64)>,
 }
 
-/// A member of a group, and where it stands.
+/// A consumer group member that reads its assigned partitions and commits its positions.
 #[derive(Debug)]
 pub struct GroupReader {
     member: Member,
@@ -30,12 +30,12 @@ pub struct GroupReader {
 }
 
 impl GroupReader {
-    /// A member that has not joined.
+    /// Creates a member that has not joined its group yet.
     pub fn new(client: Client, group: String, topic: TopicInfo) -> Self {
         Self { member: Member::new(client, group, topic), positions: SortedMap::new(), last: None }
     }
 
-    /// Joins, reads and joins again until the run stops.
+    /// Joins the group, reads and commits for a while, and rejoins, until the run stops.
     pub async fn run(mut self) {
         while !self.member.client.world.is_stopping() {
             let losses = self.member.client.world.history().losses;
@@ -44,14 +44,15 @@ impl GroupReader {
             {
                 self.member.own(losses, joined.generation_id, &assigned);
                 self.commit_again(joined.generation_id).await;
-                // Nobody to tell: whoever is refused, or gets no answer, joins again.
+                // A failure needs no handling: after a rejection or a lost response, the member rejoins.
                 let _ = self.work(joined.generation_id, &assigned).await;
             }
             self.member.client.pause().await;
         }
     }
 
-    /// The commit of the generation before, by whoever did not notice that there is a new one.
+    /// Sometimes resends the last commit of an earlier generation, like a thread that missed the rebalance. The
+    /// coordinator must reject it.
     async fn commit_again(&mut self, generation: i32) {
         let is_stale = |last: &Sent| last.generation < generation && last.member_id == self.member.member_id;
         let Some(last) = self.last.take().filter(is_stale) else { return };
@@ -84,7 +85,8 @@ impl GroupReader {
         Some(())
     }
 
-    /// Asks where the group stands; where nobody has committed, it begins with the first record.
+    /// Sets the positions of the `assigned` partitions to the group's committed offsets, and checks those
+    /// (O21). A partition without a committed offset starts at its earliest offset.
     async fn begin(&mut self, assigned: &[i32]) -> Option<()> {
         self.positions.clear();
         let Member { client, group, topic, .. } = &mut self.member;
@@ -104,7 +106,7 @@ impl GroupReader {
             let at = if read >= 0 { read } else { list_offset(client, topic, index, EARLIEST).await?.offset };
             self.positions.insert(index, at);
         }
-        client.note(format_args!("{group} begins at {:?}", self.positions));
+        client.note(format_args!("{group} starts at {:?}", self.positions));
         Some(())
     }
 
@@ -114,7 +116,7 @@ impl GroupReader {
         let losses = client.world.history().losses;
         let Some(read) = read_from(client, topic, partition, at).await else { return Some(()) };
         if read.code == ErrorCode::OffsetOutOfRange {
-            // Records were deleted up to behind the position: it moves to the first one left.
+            // The records at the position were deleted, so skip to the first remaining record.
             let earliest = list_offset(client, topic, partition, EARLIEST).await?;
             self.positions.insert(partition, earliest.offset.max(at));
             return Some(());
@@ -140,7 +142,8 @@ impl GroupReader {
         Some(())
     }
 
-    /// Commits, and holds an acknowledgement against what was known when the request left (O22, O25).
+    /// Sends a commit. If it is acknowledged, checks it against the newest generation and the coordinator that
+    /// were known when the request was sent (O22, O25).
     async fn commit(&mut self, sent: &Sent) {
         let Member { client, group, topic, .. } = &mut self.member;
         let (losses, newest_then, coordinator_then) = {

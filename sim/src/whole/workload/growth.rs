@@ -1,7 +1,8 @@
-//! An operator who gives the topic of a share group more partitions, and a producer that writes to them at once.
+//! An operator that adds a partition to a share group's topic, and a producer that immediately writes to it.
 //!
-//! The group begins with the first record of the partitions that it finds. Then new ones are to begin with the next record: a
-//! partition that comes later is worked on from its first record all the same (SH-06), or O35 finds what was left out.
+//! The group starts at the earliest offset of the existing partitions. The operator then sets
+//! `share.auto.offset.reset` to `latest`. The group must still consume the added partition from its first
+//! record (SH-06); otherwise O35 reports the skipped records.
 
 use super::producer::Producer;
 use super::sharing::{SHARERS, begin_with, positions};
@@ -9,7 +10,8 @@ use crate::whole::client::{Client, To, TopicInfo};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{CreatePartitionsRequest, CreatePartitionsTopic};
 
-/// Works until the run stops.
+/// Waits until the share group has start offsets, adds a partition to `topic`, and produces to the enlarged
+/// topic until the run stops.
 pub async fn grow(mut client: Client, producer: Client, topic: TopicInfo) {
     while !has_begun(&mut client, &topic).await {
         if client.world.is_stopping() {
@@ -25,7 +27,7 @@ pub async fn grow(mut client: Client, producer: Client, topic: TopicInfo) {
     }
 }
 
-/// Whether it is kept for every partition where the group is.
+/// Whether the share group has a stored start offset for every partition of `topic`.
 async fn has_begun(client: &mut Client, topic: &TopicInfo) -> bool {
     let known = positions(client, SHARERS, &topic.name).await.unwrap_or_default();
     known.iter().filter(|partition| partition.start_offset >= 0).count() == topic.partitions as usize
@@ -38,8 +40,8 @@ async fn add_partition(client: &mut Client, grown: &TopicInfo) -> Option<()> {
     while !client.world.is_stopping() {
         let answer = client.ask(To::Controller, &request).await;
         let code = answer.and_then(|answer| Some(answer.results.first()?.error_code));
-        client.note(format_args!("{SHARERS}: {} gets {} partitions: {code:?}", grown.name, grown.partitions));
-        // The last answer may have been lost: then the topic has as many already.
+        client.note(format_args!("{SHARERS}: {} grows to {} partitions: {code:?}", grown.name, grown.partitions));
+        // If an earlier response was lost, the topic already has the requested number of partitions.
         if matches!(code, Some(ErrorCode::None | ErrorCode::InvalidPartitions)) {
             return Some(());
         }

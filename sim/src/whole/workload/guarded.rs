@@ -1,6 +1,8 @@
-//! Guests who log in and try everything, and a warden who keeps changing the rules (O51).
+//! Checks authorization (O51): authenticated clients attempt many operations while an administrator continually
+//! changes the ACLs.
 //!
-//! All other clients are super users. An answer is judged if the rules of its node were the same before and after it.
+//! All other clients of a run are super users. A response is checked only if the ACLs on its node were the same
+//! before and after the request.
 
 use super::Workload;
 use super::reading::{EARLIEST, list_offset};
@@ -21,9 +23,9 @@ use madsim::runtime::NodeHandle;
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// The listener of the guests, and its port.
+/// The name and port of the SASL listener to which the clients that are subject to ACLs connect.
 pub const LISTENER: (&str, u16) = ("SASL_PLAINTEXT", 9094);
-/// The settings of the nodes.
+/// The node settings that enable SASL authentication and ACLs.
 pub const CONFIG: [(&str, &str); 5] = [
     ("authorizer.class.name", "StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),
@@ -34,10 +36,10 @@ pub const CONFIG: [(&str, &str); 5] = [
 const PASSWORD: &str = "password";
 const GROUP: &str = "group-guests";
 const RULES_MAX: usize = 12;
-/// The fetches of a guest in one session.
+/// The maximum number of fetches that a client sends in one fetch session.
 const SESSION_FETCHES: i32 = 20;
 
-/// Starts the warden and the guests.
+/// Starts the administrator that changes the ACLs, and two clients that are subject to them.
 pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let Some(topic) = workload.topics.first() else { return };
     workload
@@ -52,8 +54,9 @@ pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: 
     }
 }
 
-/// Starts a guest who uses a group and a transactional id with the topic's name, a warden of those two, and a guest who keeps a
-/// fetch session open while the rules change.
+/// Starts clients for two edge cases of authorization. One client accesses a group and a transactional id that
+/// have the topic's name, while an administrator changes their ACLs. Another keeps a fetch session open while
+/// the ACLs change.
 pub fn begin_edge_cases(
     world: &Arc<World>,
     clients: &NodeHandle,
@@ -153,7 +156,8 @@ fn draw_rule(rng: &mut Rng, topic: &str) -> Acl {
     }
 }
 
-/// What the rules say, found without the broker's index and cache.
+/// Whether `acls` allow `user` the operation on the resource. This reference implementation uses neither the
+/// broker's index nor its cache.
 fn allow(rules: &Acls, user: &str, operation: Operation, Resource(kind, name): Resource<'_>) -> bool {
     let applies = |acl: &&Acl| {
         let has_name = if acl.pattern == Pattern::Prefixed {
@@ -181,13 +185,16 @@ fn allow(rules: &Acls, user: &str, operation: Operation, Resource(kind, name): R
         && (says(Permission::Allow, &[operation, All]) || says(Permission::Allow, implying))
 }
 
+/// An authenticated client that is not a super user. It checks each response against the ACLs in the responding
+/// node's metadata.
 struct Guest {
     client: Client,
     topic: TopicInfo,
 }
 
 impl Guest {
-    /// None of its requests changes anything, so the other oracles need not know of it.
+    /// Sends requests that need various permissions until the run stops. None of them changes anything, so the
+    /// other oracles can ignore this client.
     async fn run(mut self) {
         let TopicInfo { name, id: topic_id, .. } = self.topic.clone();
         let topic = Resource::topic(&name);
@@ -238,7 +245,8 @@ impl Guest {
         }
     }
 
-    /// Asks for the same rights on a topic, a group and a transactional id of one name.
+    /// Repeatedly attempts the same operations on a topic, a group and a transactional id that all have the
+    /// same name.
     async fn use_namesakes(mut self) {
         let name = self.topic.name.clone();
         let configs = |resource_type| DescribeConfigsRequest {
@@ -271,7 +279,8 @@ impl Guest {
         }
     }
 
-    /// Only the first fetch of a session names the partition. The later ones need the right to read it all the same.
+    /// Fetches repeatedly in one fetch session. Only the first request lists the partition, but the later ones
+    /// must also require the `Read` permission.
     async fn fetch_in_a_session(&mut self) -> Option<()> {
         let TopicInfo { name, id: topic_id, .. } = self.topic.clone();
         let fetch_offset = list_offset(&mut self.client, &self.topic, 0, EARLIEST).await?.offset;
@@ -305,7 +314,8 @@ impl Guest {
         Some(())
     }
 
-    /// Complains unless an answer has the resource's refusal exactly if the rules forbid the operation.
+    /// Reports an O51 violation unless `code` is the resource's authorization error exactly when `acls` forbid
+    /// the operation.
     fn judge(
         &self,
         rules: &Acls,
@@ -322,13 +332,13 @@ impl Guest {
             let verdict = if is_allowed { "allow" } else { "forbid" };
             let word = operation.word();
             let complaint = format_args!(
-                "{what}: {user} gets {code}, and the node's rules {verdict} {word} on {resource}"
+                "{what}: {user} receives {code}, but the node's ACLs {verdict} {word} on {resource}"
             );
             self.client.world.history().complain("O51", complaint);
         }
     }
 
-    /// The rules of these nodes, if all of them run.
+    /// Returns the current ACLs of each node in `nodes`, or `None` if one of them is not running.
     fn rules(&self, nodes: std::ops::RangeInclusive<i32>) -> Option<Vec<Arc<Acls>>> {
         let history = self.client.world.history();
         nodes.map(|id| Some(history.nodes.get(&id)?.upgrade()?.image().security().acls.clone())).collect()
@@ -344,7 +354,7 @@ impl Guest {
         self.client.rest(5, 60).await;
         let last = self.client.world.hosts.len() as i32;
         let (node, version) = (self.client.rng.within(1, last as u64) as i32, self.client.version::<R>());
-        // A change is decided by the controller, which may be any node.
+        // The controller authorizes changes, and any node may be the controller.
         let deciders = if operation == Alter { 1..=last } else { node..=node };
         let before = self.rules(deciders.clone())?;
         let code = code_of(self.client.ask_host(&node_host(node), request, version).await?);

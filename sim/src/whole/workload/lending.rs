@@ -1,4 +1,5 @@
-//! A member of a share group that takes single steps on the first partition of a topic, for checks that decide each step.
+//! A share group member that performs one request at a time on partition 0 of a topic, for checks that control
+//! each step.
 
 use super::acknowledging::{AcquiredRecords, Held, LAST_EPOCH, by_partition, in_fetch};
 use crate::whole::client::{Client, To, TopicInfo};
@@ -8,7 +9,8 @@ use highwater_core::share::Kind;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ApiKey, messages as wire};
 
-/// The member. Its id is the name of its client.
+/// A share group member whose caller triggers each join, fetch, acknowledgement and leave. Its member id is the
+/// name of its client.
 #[derive(Debug)]
 pub(super) struct Borrower {
     pub(super) client: Client,
@@ -19,13 +21,13 @@ pub(super) struct Borrower {
 
 impl Borrower {
     pub(super) fn new(mut client: Client, group: &'static str, topic: TopicInfo) -> Self {
-        // Renewals came with these versions.
+        // Lock renewals require version 2 of these APIs.
         client.speak(ApiKey::ShareFetch, 2, i16::MAX);
         client.speak(ApiKey::ShareAcknowledge, 2, i16::MAX);
         Self { client, group, topic, session_epoch: 0 }
     }
 
-    /// Joins the group. The next fetch begins a new session.
+    /// Joins the share group. The next fetch opens a new share session.
     pub(super) async fn join(&mut self) -> Option<()> {
         self.session_epoch = 0;
         self.heartbeat(0).await
@@ -49,7 +51,7 @@ impl Borrower {
         self.client.succeeded(answer.error_code)
     }
 
-    /// Waits up to so many milliseconds for records, and returns the values that it has acquired, by offset.
+    /// Waits up to `max_wait_ms` for records, and returns the values of the acquired records by offset.
     pub(super) async fn fetch(&mut self, max_wait_ms: i32) -> Option<SortedMap<i64, Bytes>> {
         let partitions = in_fetch(&AcquiredRecords::new(), &[0], &mut self.client.rng);
         let request = wire::ShareFetchRequest {
@@ -72,7 +74,7 @@ impl Borrower {
             let is_acquired = |offset: i64| {
                 data.acquired_records.iter().any(|run| (run.first_offset..=run.last_offset).contains(&offset))
             };
-            // Kafka's client passes over markers.
+            // Skip transaction markers, as Kafka's client does.
             let batches = batch::whole_batches(data.records.clone())
                 .filter(|(header, _)| !header.attributes.is_control());
             let records =
@@ -83,7 +85,7 @@ impl Borrower {
         Some(acquired)
     }
 
-    /// Says the same of all these records.
+    /// Acknowledges all records at `offsets` with the same acknowledgement type, `kind`.
     pub(super) async fn acknowledge(&mut self, offsets: Vec<i64>, kind: Kind) -> Option<()> {
         let held = Held { since: self.client.world.now(), kind };
         let held: AcquiredRecords = offsets.into_iter().map(|offset| ((0, offset), held)).collect();

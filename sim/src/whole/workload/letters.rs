@@ -1,4 +1,4 @@
-//! A reader of a share group's dead letters.
+//! Reads the dead-letter topic of a share group.
 
 use super::admin;
 use super::reading::read_from;
@@ -8,12 +8,12 @@ use crate::whole::client::{Client, TopicInfo};
 use highwater_core::share::origin_of;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// The letters read so far.
+/// An incremental reader of a dead-letter topic, which collects the origins of the dead letters.
 #[derive(Debug)]
 pub(super) struct Letters {
     topic: &'static str,
     positions: SortedMap<i32, i64>,
-    /// The records that they are about.
+    /// The partition and offset of the original record of each dead letter read so far.
     pub(super) about: SortedSet<Place>,
 }
 
@@ -22,7 +22,8 @@ impl Letters {
         Self { topic, positions: SortedMap::new(), about: SortedSet::new() }
     }
 
-    /// Reads the new letters. All are about records of `source`.
+    /// Reads the new dead letters and adds their origins to `origins`. All dead letters must originate from the
+    /// topic `source`.
     pub(super) async fn read(&mut self, client: &mut Client, source: &TopicInfo) -> Option<()> {
         let topic = admin::look_up(client, self.topic).await?;
         for partition in 0..topic.partitions {

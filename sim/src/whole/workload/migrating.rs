@@ -1,4 +1,5 @@
-//! Carries the requests of the members of all types of groups to whole nodes.
+//! Connects the simulated members of all group types, which both drivers share, to full nodes by sending their
+//! requests over the Kafka protocol.
 
 use super::Workload;
 use crate::shared::migrants::{Actor, Ask, Topics, View};
@@ -13,12 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the groups may take to settle in a healthy cluster.
+/// The longest that the groups may take to become stable in a healthy cluster.
 const SETTLE_MAX: Duration = Duration::from_secs(25);
-/// `metadata.max.age.ms`
+/// The age at which a client refreshes its cached metadata, like Kafka's `metadata.max.age.ms`.
 const METADATA_AGE_MAX: Duration = Duration::from_millis(1500);
 
-/// Starts the members and their operator.
+/// Starts a client for each simulated group member and for the groups' operator.
 pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let Some(main) = workload.topics.first().map(|topic| topic.name.clone()) else { return };
     let actors = Actor::all(rng, &mut world.history().migrants);
@@ -32,7 +33,7 @@ pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: 
             (ApiKey::OffsetFetch, 9),
             (ApiKey::DescribeGroups, 5),
             (ApiKey::ListGroups, 5),
-            // Version 0 has no patterns.
+            // Version 0 does not support subscription patterns.
             (ApiKey::ConsumerGroupHeartbeat, 1),
         ] {
             client.speak(key, oldest, i16::MAX);
@@ -49,15 +50,18 @@ pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: 
     }
 }
 
+/// Sends the requests of one simulated group member or operator to the cluster, and passes the responses back.
 struct Carrier {
     client: Client,
-    /// A request that fails sends the next one to another node. The member must know of that, so metadata have their own client.
+    /// A separate client for Metadata requests. A failed request reroutes a client to another node, which must
+    /// not happen to the member's connection without the member's knowledge.
     metadata_client: Client,
-    /// The name of the topic that producers write to.
+    /// The name of the topic that the run's producers write to.
     main: String,
-    /// Its metadata, and when it has asked for them.
+    /// The cached topic metadata, and the time at which it was fetched.
     known: Option<(Topics, Instant)>,
-    /// Once the groups have settled all clients end, and a late answer must not unsettle them.
+    /// Set once the groups are stable. All clients then exit, so that a late response cannot destabilize the
+    /// groups again.
     has_settled: Arc<AtomicBool>,
 }
 
@@ -80,7 +84,7 @@ impl Carrier {
                 ledger.is_calm = is_calm;
                 actor.next(&mut View { ledger, topics: &topics, now })
             };
-            let Some(ask) = ask else { return self.client.note("dies for good") };
+            let Some(ask) = ask else { return self.client.note("dies permanently") };
             let reply = Box::pin(self.carry(ask)).await;
             self.client.note(format_args!("{reply:?}"));
             let now = world.now();
@@ -105,7 +109,7 @@ impl Carrier {
         }
     }
 
-    /// Asks for metadata when its own are old.
+    /// Returns the topic metadata, after refreshing it if it is older than `METADATA_AGE_MAX`.
     async fn topics(&mut self) -> Option<Topics> {
         if self.known.as_ref().is_none_or(|(_, at)| at.elapsed() > METADATA_AGE_MAX) {
             let request = wire::MetadataRequest {
@@ -187,11 +191,12 @@ async fn ask_coordinator(client: &mut Client, group_id: &str, request: GroupRequ
             let group = client.ask(to, &request).await?.groups.pop()?;
             GroupReply::StreamsDescribe(vec![(group_id.to_owned(), Ok(group))])
         }
-        _ => unreachable!("these clients ask for nothing else"),
+        _ => unreachable!("these clients send no other request"),
     })
 }
 
-/// Sets where a share group begins in the first partition, and asks for it again. The coordinator creates the group.
+/// Sets a share group's start offset in partition 0, and then describes the group's offsets. The first request
+/// makes the coordinator create the group.
 async fn set_share_start(client: &mut Client, group_id: &str, topic_name: String) {
     let to = To::Coordinator(group_id);
     let partitions =

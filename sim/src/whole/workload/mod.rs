@@ -1,4 +1,5 @@
-//! What clients do in a run.
+//! The simulated clients and operators of a full-node run. The functions of this module create the topics,
+//! spawn the clients, and collect their tasks in a [`Workload`].
 
 mod acknowledging;
 pub mod admin;
@@ -42,27 +43,28 @@ use reshape::Reshaper;
 use sharing::Sharer;
 use std::sync::Arc;
 
-/// The compacted topic of clients.
+/// The name of the compacted topic that clients write to.
 pub const PLACES: &str = "places";
 
-/// The group whose members read and commit how far they came.
+/// The id of the consumer group whose members read records and commit their positions.
 pub const READERS: &str = "group-readers";
 
-/// Of a thousand runs with a share group, in so many its topic gets more partitions.
+/// The probability, in permille, that a run with a share group adds partitions to the group's topic.
 const GROWTH_PERMILLE: u32 = 300;
 
-/// What was begun.
+/// The client tasks, topics and groups that a run has started.
 #[derive(Debug, Default)]
 pub struct Workload {
-    /// The clients.
+    /// The tasks of the running clients.
     pub tasks: Vec<madsim::task::JoinHandle<()>>,
-    /// What they write to.
+    /// The topics that the clients write to.
     pub topics: Vec<TopicInfo>,
-    /// The groups that share the first topic and are stable once nothing goes wrong.
+    /// The consumer groups that read the first topic, and that must become stable after the faults.
     pub groups: Vec<String>,
 }
 
-/// Makes the topics and starts everyone. Nothing if the run stops before the topics are there.
+/// Creates the basic topics, and starts the producers, consumers, group members and operator. Returns an empty
+/// workload if the run stops before the topics exist.
 pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng) -> Workload {
     let client = |name: &str, rng: &mut Rng| Client::new(world, rng.fork(), name);
     let mut setup = client("setup", rng);
@@ -98,7 +100,7 @@ pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng) -> W
     Workload { tasks, topics: vec![orders, retained], groups: Vec::new() }
 }
 
-/// Tells the history of topics, and whether their records are deleted by size.
+/// Records each topic's name in the history, and whether size-based retention deletes its records.
 fn name_topics(world: &World, topics: &[(&TopicInfo, bool)]) {
     let mut history = world.history();
     for (topic, is_retained) in topics {
@@ -110,8 +112,9 @@ fn name_topics(world: &World, topics: &[(&TopicInfo, bool)]) {
     }
 }
 
-/// Starts what only clusters have: a group that reads, unless a scenario tells of groups, and an operator who changes the
-/// cluster's shape. All draws are from `rng`, which is no other's.
+/// Starts the clients that only cluster runs have: a consumer group and the request variant clients, unless the
+/// scenario scripts its own groups, and an operator that applies `reshape`. All random choices come from `rng`,
+/// which no other part of the run uses.
 pub fn extend(
     world: &Arc<World>,
     clients: &NodeHandle,
@@ -143,7 +146,8 @@ pub fn extend(
     }
 }
 
-/// Starts producers to a compacted topic, which is read once everything is over. With `retires`, one deletes its keys for good.
+/// Creates a compacted topic, which is read at the end of the run, and starts its producers. With
+/// `with_retiring_producer`, an additional producer deletes its keys permanently.
 pub async fn keep(
     world: &Arc<World>,
     clients: &NodeHandle,
@@ -171,7 +175,7 @@ pub async fn keep(
     workload.topics.push(places);
 }
 
-/// Starts a share group that works on the first topic.
+/// Starts a share group that consumes the workload's first topic.
 pub async fn share(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let Some(orders) = workload.topics.first().cloned() else { return };
     let mut setup = Client::new(world, rng.fork(), "setup");

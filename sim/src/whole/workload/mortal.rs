@@ -1,4 +1,5 @@
-//! Members that die for good, and O23: within a bound no group counts on them.
+//! Clients that die permanently or stall, and the check that a group removes a dead member within a bounded
+//! time (O23).
 
 use super::sharing::SHARERS;
 use crate::shared::rng::Rng;
@@ -8,14 +9,16 @@ use highwater_protocol::messages::{DescribeGroupsRequest, ShareGroupDescribeRequ
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The client id of such a member.
+/// The client id of a group member that dies permanently during the run.
 pub const MORTAL: &str = "mortal";
 
-/// Looks, 100 ms apart: several times the longest session of a run.
+/// The maximum number of polls, 100 ms apart, for a dead member's removal. The total is several times the
+/// longest session timeout of a run.
 const LOOKS_MAX: usize = 200;
 
-/// Lets a client work for a drawn time, and until the faults end at most. It dies wherever it is. Its connections close, or
-/// stay open and silent as those of a machine without power.
+/// Runs the client future `work` for a random time, at most until the faults end, and then abandons it at an
+/// arbitrary point. The client's connections either close, or stay open and silent like those of a machine
+/// without power.
 pub async fn live(world: Arc<World>, mut rng: Rng, work: impl Future<Output = ()>) {
     let step = Duration::from_millis(100);
     let mut work = Box::pin(work);
@@ -24,14 +27,15 @@ pub async fn live(world: Arc<World>, mut rng: Rng, work: impl Future<Output = ()
             break;
         }
     }
-    world.note("a member dies for good");
+    world.note("a member dies permanently");
     let is_silent = rng.happens(500);
     while is_silent && !world.is_stopping() {
         tokio::time::sleep(step).await;
     }
 }
 
-/// Lets a client work to its end, and stops it for seconds at drawn moments, as a long garbage collection does.
+/// Runs the client future `work` to completion, but pauses it for seconds at random moments, as a long garbage
+/// collection would.
 pub async fn dawdle(world: Arc<World>, mut rng: Rng, work: impl Future<Output = ()>) {
     let mut work = Box::pin(work);
     while tokio::time::timeout(Duration::from_millis(rng.within(1, 300)), &mut work).await.is_err() {
@@ -41,7 +45,7 @@ pub async fn dawdle(world: Arc<World>, mut rng: Rng, work: impl Future<Output = 
     }
 }
 
-/// Waits until a group has no dead member.
+/// Waits until `group` has no member with `DYING_CLIENT_ID`, and reports an O23 violation after a timeout.
 pub async fn await_removal(mut client: Client, group: &str) {
     for _ in 0..LOOKS_MAX {
         let members = members(&mut client, group).await;
@@ -58,7 +62,7 @@ pub async fn await_removal(mut client: Client, group: &str) {
         .complain("O23", format_args!("a client has long been dead, and is still a member of {group}"));
 }
 
-/// The client ids of a group's members.
+/// Returns the client ids of a group's members, or `None` if the request fails.
 async fn members(client: &mut Client, group: &str) -> Option<Vec<String>> {
     let (to, groups) = (To::Coordinator(group), vec![group.to_owned()]);
     let (code, members) = if group == SHARERS {

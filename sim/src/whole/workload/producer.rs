@@ -1,4 +1,5 @@
-//! Producers: idempotent ones that send again until they know, and plain ones that do not.
+//! Simulated producers: idempotent ones that retry each batch until its outcome is known, and plain ones that
+//! never retry.
 
 use crate::whole::client::{Client, To, TopicInfo};
 use crate::whole::history::History;
@@ -15,88 +16,97 @@ use highwater_protocol::{ApiKey, ErrorCode};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// As many as `max.in.flight.requests.per.connection` allows an idempotent producer.
+/// The maximum number of batches in flight: the limit of `max.in.flight.requests.per.connection` for an
+/// idempotent producer.
 const IN_FLIGHT_MAX: u64 = 5;
 
-/// Of the records with keys, every so many-th deletes its key.
+/// With reused keys, a record is a tombstone if its number is a multiple of this interval.
 const TOMBSTONE_EVERY: u64 = 7;
 
-/// A key that is used once is deleted so many records later. The number is odd.
+/// The number of records between the only write of a key and its tombstone. Must be odd, because tombstones
+/// have even record numbers.
 const KEY_LIFE: u64 = 21;
 
-/// The keys of a producer to a compacted topic.
+/// How a producer to a compacted topic chooses its record keys.
 #[derive(Clone, Copy, Debug)]
 enum Keys {
-    /// So many, in turn.
+    /// A key pattern in which the producer cycles through the given number of keys.
     Reused(u64),
-    /// Each record with an odd number has a new key, and each other one deletes a key. No later write hides a lost tombstone.
+    /// Each odd-numbered record has a new key, and each even-numbered record deletes a key. No later write can
+    /// hide a lost tombstone.
     Retired,
 }
 
-/// Between two windows, on average.
+/// The mean pause between two windows of pipelined batches, for a producer without its own pace.
 const USUAL_REST: Duration = Duration::from_millis(10);
 
-/// A batch that is to be sent, or was and is not answered for.
+/// A batch that the producer has not sent yet, or has sent without receiving an acknowledgement.
 #[derive(Clone, Debug)]
 struct Batch {
     base_sequence: i32,
-    /// The number of the first record.
+    /// The serial number that the producer gave to the batch's first record.
     first: u64,
     values: Vec<Bytes>,
     attempts: u32,
 }
 
-/// What came of a batch.
+/// The outcome of one attempt to produce a batch.
 #[derive(Debug)]
 enum SendResult {
     Acked,
-    /// The broker says that another batch should come first, or that it knows the producer no more.
+    /// The broker expects a different sequence number, or no longer accepts the producer's id or epoch.
     Refused(ErrorCode),
-    /// Unknown or not now: send again.
+    /// The outcome is unknown or the error is retriable, so the batch must be sent again.
     Again,
 }
 
+/// A simulated producer that writes numbered records to one topic in windows of pipelined batches, and records
+/// them in the history.
 #[derive(Debug)]
 pub struct Producer {
     client: Client,
     topic: TopicInfo,
     is_idempotent: bool,
-    /// The time from one batch to the next, on average. If there is none, that from one window to the next is 10 ms.
+    /// The mean interval between batches. With `None`, the mean pause between windows is `DEFAULT_PAUSE`.
     pace: Option<Duration>,
-    /// The keys of its records; if not given, all have the same. With keys, some records are tombstones.
+    /// The pattern of the record keys, which also makes some records tombstones. With `None`, all records have
+    /// the same key and none is a tombstone.
     keys: Option<Keys>,
     session: Option<Session>,
     number: u64,
 }
 
+/// The producer id, epoch and next sequence numbers of an idempotent producer, valid until a broker rejects
+/// them.
 #[derive(Debug)]
 struct Session {
     id: ProducerId,
     epoch: ProducerEpoch,
     sequences: SortedMap<i32, i32>,
-    /// The power cuts that had taken something when the session began.
+    /// The value of `History::losses`, the number of power losses that destroyed data, when the session
+    /// started.
     losses: u64,
 }
 
 impl Producer {
-    /// A producer to a topic.
+    /// Creates an idempotent or plain producer for `topic`.
     pub const fn new(client: Client, topic: TopicInfo, is_idempotent: bool) -> Self {
         Self { client, topic, is_idempotent, pace: None, keys: None, session: None, number: 0 }
     }
 
-    /// Another pace than the usual one.
+    /// Sets the mean interval between batches.
     #[must_use]
     pub fn paced(self, pace: Duration) -> Self {
         Self { pace: Some(pace), ..self }
     }
 
-    /// A producer to a compacted topic.
+    /// Makes the producer cycle through `keys` keys and write occasional tombstones, for a compacted topic.
     #[must_use]
     pub fn keyed(self, keys: u64) -> Self {
         Self { keys: Some(Keys::Reused(keys)), ..self }
     }
 
-    /// A producer to a compacted topic that writes each key once, and soon deletes it.
+    /// Makes the producer write each key once and delete it soon afterwards, for a compacted topic.
     #[must_use]
     pub fn retiring(self) -> Self {
         Self { keys: Some(Keys::Retired), ..self.paced(Duration::from_millis(40)) }
@@ -121,7 +131,7 @@ impl Producer {
         }
     }
 
-    /// Produces until the run stops.
+    /// Produces records until the run stops.
     pub async fn run(mut self) {
         self.client.speak(ApiKey::Produce, 0, i16::MAX);
         while !self.client.world.is_stopping() {
@@ -245,14 +255,14 @@ impl Producer {
         }
     }
 
-    /// Sends all that is left of a window, pipelined, and removes from its front what was acknowledged.
+    /// Sends all remaining batches of `window` pipelined, and removes the acknowledged batches from its front.
     async fn send(&mut self, partition: i32, window: &mut VecDeque<Batch>) {
         let losses = self.client.world.history().losses;
         let acks = if self.is_idempotent || self.client.rng.happens(500) { -1 } else { 1 };
         let leader = To::Leader(self.topic.key(partition));
         let Some(connection) = self.client.connection(leader).await else { return };
         let answers = self.exchange(&connection, partition, window, acks).await;
-        // How many batches at the front have to be sent again.
+        // The number of batches at the front of the window that must be retried.
         let mut left = 0;
         for answer in answers {
             let outcome = match answer {
@@ -295,8 +305,8 @@ impl Producer {
             }
         }
         if self.client.rng.happens(20) {
-            // A client that gives its connection up with requests under way.
-            self.client.note("hangs up");
+            // Simulate a client that closes its connection with requests in flight.
+            self.client.note("disconnects");
             self.client.disconnect();
         }
         let mut answers = Vec::new();
@@ -340,8 +350,9 @@ impl Producer {
         }
     }
 
-    /// The broker does not take the first batch that is not acknowledged: it has forgotten something. It may, after a
-    /// power cut that its policy does not survive.
+    /// Ends the producer session after the broker rejected the first unacknowledged batch, which means that the
+    /// broker lost producer state. That violates O15, unless a power loss destroyed data that the durability
+    /// policy does not protect.
     fn end_session(&mut self, partition: i32, batch: &Batch, code: ErrorCode) {
         let Some(session) = self.session.take() else { return };
         let mut history = self.client.world.history();
@@ -351,7 +362,7 @@ impl Producer {
             history.complain(
                 "O15",
                 format_args!(
-                    "{name} {partition}: producer {} sends sequence {sequence}, which comes next, and is told {code}",
+                    "{name} {partition}: producer {} sends the next sequence, {sequence}, and receives {code}",
                     session.id
                 ),
             );
@@ -359,7 +370,8 @@ impl Producer {
     }
 }
 
-/// The number that a producer gave to the record of this value.
+/// Parses the serial number that a producer embedded in a record's value. Returns `None` if the value has
+/// another format.
 pub fn number_of(value: &Bytes) -> Option<u64> {
     let (_, numbered) = std::str::from_utf8(value).ok()?.rsplit_once('-')?;
     numbered.split_once('.')?.0.parse().ok()

@@ -1,4 +1,4 @@
-//! Plain reads of one partition from its leader: an offset by its kind, and the records from an offset on.
+//! Simple reads from a partition's leader: one ListOffsets query, or one fetch from an offset.
 
 use crate::whole::client::{Client, To, TopicInfo};
 use highwater_core::batch::{self, BatchHeader, Record};
@@ -7,40 +7,41 @@ use highwater_protocol::messages::{
     FetchPartition, FetchRequest, FetchTopic, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 
-/// The first offset that is kept.
+/// The ListOffsets timestamp that requests the log start offset.
 pub const EARLIEST: i64 = -2;
-/// The offset behind the last readable record.
+/// The ListOffsets timestamp that requests the offset after the last readable record.
 pub const LATEST: i64 = -1;
-/// The first record with the largest timestamp (KIP-734).
+/// The ListOffsets timestamp that requests the first record with the largest timestamp (KIP-734).
 pub const MAX_TIMESTAMP: i64 = -3;
-/// The first offset on the leader's disk (KIP-405).
+/// The ListOffsets timestamp that requests the first offset on the leader's disk (KIP-405).
 pub const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in the object store (KIP-1005).
+/// The ListOffsets timestamp that requests the last offset in the object store (KIP-1005).
 pub const LATEST_TIERED: i64 = -5;
-/// The first offset that is still to be uploaded (KIP-1023).
+/// The ListOffsets timestamp that requests the first offset not yet uploaded to the object store (KIP-1023).
 pub const EARLIEST_PENDING: i64 = -6;
 
-/// What a fetch got of one partition.
+/// The result of one fetch from one partition.
 #[derive(Clone, Debug)]
 pub struct Read {
-    /// The partition's error.
+    /// The error code of the partition in the fetch response.
     pub code: ErrorCode,
-    /// What its leader told to be committed.
+    /// The high watermark that the leader reported.
     pub high_watermark: i64,
-    /// The records at and behind the offset asked for.
+    /// The records at and after the fetch offset.
     pub records: Vec<Record>,
 }
 
-/// What a leader told of a partition's offsets.
+/// An offset that a partition's leader reported, with the leader epoch in which it did so.
 #[derive(Clone, Copy, Debug)]
 pub struct Listed {
-    /// The offset asked for.
+    /// The offset that the leader reported.
     pub offset: i64,
-    /// The epoch that the leader was asked in, and led in.
+    /// The leader epoch that the request carried and that the leader accepted as current.
     pub leader_epoch: i32,
 }
 
-/// The offset of one of the kinds above; nothing if the answer does not come or is an error.
+/// Queries a partition's leader for the offset at `timestamp`, which may be a special value such as
+/// [`EARLIEST`] or [`LATEST`]. Returns `None` if no response arrives or the response has an error.
 pub async fn list_offset(
     client: &mut Client,
     topic: &TopicInfo,
@@ -62,7 +63,8 @@ pub async fn list_offset(
     (!found.error_code.is_error()).then_some(Listed { offset: found.offset, leader_epoch })
 }
 
-/// The records from `at` on, as many as one fetch brings; nothing if the answer does not come.
+/// Sends one fetch to a partition's leader, and returns the records from `fetch_offset` on. Returns `None` if
+/// no response arrives or a batch cannot be decoded.
 pub async fn read_from(client: &mut Client, topic: &TopicInfo, partition: i32, at: i64) -> Option<Read> {
     let (leader, current_leader_epoch) = client.leader(topic.key(partition)).await?;
     let asked = FetchPartition {

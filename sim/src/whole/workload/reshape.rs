@@ -1,7 +1,9 @@
-//! An operator who changes the cluster's shape while everything runs: where replicas lie, who leads, who votes.
+//! An operator that reconfigures the running cluster: it reassigns replicas, elects leaders and changes the
+//! quorum's voters.
 //!
-//! It is not the [`Operator`](super::admin::Operator) of topics and settings, and draws from a generator of its own: a
-//! run without it is the same run. Once the faults are over it only finishes what it began.
+//! It is separate from the [`AdminOperator`](super::admin::AdminOperator), which changes topics and settings,
+//! and has its own random generator, so that omitting it does not alter the other random choices of a run.
+//! After the faults have ended, it only completes the changes that it started.
 
 use super::admin;
 use crate::shared::scenario::Reshape;
@@ -17,16 +19,18 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
-/// The topic whose leaders may be elected among replicas that lack records.
+/// The name of the topic for unclean elections, in which a replica that lacks records may become leader.
 const EXPENDABLE: &str = "expendable";
 
-/// The internal topic, whose coordinators move with its replicas.
+/// The name of the internal offsets topic. Reassigning its replicas also moves the group coordinators.
 const OFFSETS: &str = "__consumer_offsets";
 
+/// Kafka's `ElectionType` code for a preferred leader election.
 const PREFERRED: i8 = 0;
+/// Kafka's `ElectionType` code for an unclean leader election.
 const UNCLEAN: i8 = 1;
 
-/// The operator.
+/// A simulated operator that reassigns partitions, triggers leader elections, and adds and removes voters.
 #[derive(Debug)]
 pub struct Reshaper {
     client: Client,
@@ -38,16 +42,17 @@ pub struct Reshaper {
 }
 
 impl Reshaper {
-    /// An operator who does these things, to these topics among others.
+    /// Creates an operator that makes the changes listed in `kinds`. It reassigns partitions of `topics` and of
+    /// the internal topics.
     pub fn new(client: Client, kinds: &[Reshape], topics: Vec<TopicInfo>) -> Self {
         let nodes = client.world.hosts.len() as i32;
         Self { client, kinds: kinds.to_vec(), topics, nodes, expendable: None, written: 0 }
     }
 
-    /// Works until the run stops.
+    /// Makes random changes during the faults, and then completes the unfinished ones until the run stops.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
-            // Nobody to tell: what got no answer is found done, or not, the next time.
+            // A failure needs no handling: the next round sees whether an unanswered request took effect.
             let _ = if self.client.world.is_calm() { self.finish().await } else { self.turn().await };
             self.client.rest(50, 600).await;
         }
@@ -63,7 +68,8 @@ impl Reshaper {
         }
     }
 
-    /// What must not stay half done: a voter short, a partition that only an operator's word gives a leader.
+    /// Completes the changes that must not remain unfinished: restores a missing voter, and elects a leader for
+    /// the partition that needs an unclean election.
     async fn finish(&mut self) -> Option<()> {
         if self.kinds.contains(&Reshape::Unclean) {
             self.elect_unclean().await;
@@ -74,7 +80,7 @@ impl Reshaper {
         Some(())
     }
 
-    /// Moves a partition to two or three drawn nodes, or gives up moving it (KIP-455).
+    /// Reassigns a partition to two or three random nodes, or cancels its reassignment (KIP-455).
     async fn reassign(&mut self) -> Option<()> {
         let has_schemas = self.client.world.history().schemas.is_used();
         let (name, partition) = match self.client.rng.below(4) {
@@ -99,7 +105,7 @@ impl Reshaper {
         Some(())
     }
 
-    /// As many as `min.insync.replicas` and, mostly, one more.
+    /// Picks random nodes for a replica set: as many as `min.insync.replicas` (two), and usually one more.
     fn draw_replicas(&mut self) -> Vec<i32> {
         let mut nodes: Vec<i32> = (1..=self.nodes).collect();
         let count = if self.client.rng.happens(700) { 3 } else { 2 };
@@ -119,15 +125,16 @@ impl Reshaper {
         let answer = self.client.ask(To::Controller, &request).await?;
         let results = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
         let elected = results.filter(|result| result.error_code == ErrorCode::None).count();
-        self.client.note(format_args!("elect, type {election_type}: {}, {elected} led", answer.error_code));
+        self.client.note(format_args!("elect, type {election_type}: {}, {elected} elected", answer.error_code));
         if election_type == UNCLEAN {
             self.client.world.history().totals.unclean_elections += elected as u64;
         }
         Some(())
     }
 
-    /// Writes to a topic of which one copy suffices, and has whoever is there lead it once its leaders are gone
-    /// (KIP-460). What is in it may be lost; replicas must agree on what is left all the same (O6).
+    /// Writes to the `EXPENDABLE` topic, which needs only one in-sync replica, and requests an unclean election
+    /// for it (KIP-460). The topic may lose records, but its replicas must still agree on the remaining ones
+    /// (O6).
     async fn elect_unclean(&mut self) -> Option<()> {
         if self.expendable.is_none() {
             self.expendable = self.create_expendable().await;
@@ -173,8 +180,8 @@ impl Reshaper {
         Some(())
     }
 
-    /// Makes voters of those who follow the metadata log and do not vote, in place of the disk that they lost if they
-    /// did; if there is none and it may, takes a vote away (KIP-853).
+    /// Makes one change to the quorum's voters (KIP-853). Adds an observer as a voter, or first removes the
+    /// voter entry of that node's lost disk. If there is no observer and `may_remove` is set, removes a voter.
     async fn change_voters(&mut self, may_remove: bool) -> Option<()> {
         let quorum = self.describe_quorum().await?;
         let voters = &quorum.current_voters;

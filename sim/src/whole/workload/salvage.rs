@@ -1,4 +1,5 @@
-//! The client's side of O62: it writes before a disaster, and reads what is left afterwards. `cluster::disaster` causes the disasters.
+//! The client for the disaster check (O62): it writes before a disaster, and reads the surviving records
+//! afterwards. `cluster::disaster` causes the disasters.
 
 use super::{admin, group, writing};
 use crate::whole::client::{Client, To, TopicInfo};
@@ -8,33 +9,36 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, messages as wire};
 use std::ops::Range;
 
-/// The topic that disasters strike. It has one partition.
+/// The name of the single-partition topic that the disasters affect.
 const TOPIC: &str = "last-resort";
 
-/// Tries, up to 100 ms apart, until a cluster that can serve a request must have served it.
+/// The number of attempts, up to 100 ms apart, within which a cluster that is able to serve a request must do
+/// so.
 const TRIES_MAX: usize = 400;
 
-/// What a reader has found of a partition.
+/// The result of reading a complete partition after a disaster.
 #[derive(Debug, Default)]
 pub struct Remains {
-    /// The values that it could read, by offset.
+    /// The values of the readable records, by offset.
     pub values: SortedMap<i64, Bytes>,
-    /// The offsets that the leader has called lost.
+    /// The offset ranges that the leader reported as lost.
     pub lost: Vec<Range<i64>>,
 }
 
-/// A client with its topic. Each of its steps complains if it does not succeed in time.
+/// The client that writes to and reads from the disaster topic. Each step reports an O62 violation if it does
+/// not succeed within `TRIES_MAX` attempts.
 #[derive(Debug)]
 pub struct Salvager {
     client: Client,
     pub topic: TopicInfo,
-    /// What was acknowledged, by offset.
+    /// The values of the acknowledged records, by offset.
     pub acked: SortedMap<i64, Bytes>,
     written: u64,
 }
 
 impl Salvager {
-    /// Creates the topic on these brokers. One copy in sync is enough for it.
+    /// Creates the disaster topic with replicas on `broker_ids` and with `min.insync.replicas=1`, and returns
+    /// its client.
     pub async fn create(mut client: Client, broker_ids: Vec<i32>, flushes: bool) -> Option<Self> {
         let flush_messages = if flushes { "1" } else { "1000" };
         let configs =
@@ -54,7 +58,8 @@ impl Salvager {
         Some(Self { client, topic, acked: SortedMap::new(), written: 0 })
     }
 
-    /// Waits before the next try, or complains that there were too many.
+    /// Sleeps before the next attempt. After `TRIES_MAX` attempts, reports an O62 violation that names
+    /// `action`. Returns `None` if the run is stopping.
     async fn try_again(&mut self, tries: &mut usize, what: &str) -> Option<()> {
         *tries += 1;
         if *tries == TRIES_MAX {
@@ -65,7 +70,7 @@ impl Salvager {
         (!self.client.world.is_stopping()).then_some(())
     }
 
-    /// Writes so many records, each in a batch of its own.
+    /// Writes `count` records, each in a separate batch, and retries until all are acknowledged.
     pub async fn write(mut self, count: usize) -> Option<Self> {
         let (mut tries, goal) = (0, self.acked.len() + count);
         while self.acked.len() < goal {
@@ -75,13 +80,13 @@ impl Salvager {
             let value = Bytes::from(value);
             match writing::write(&mut self.client, &self.topic, 0, &value).await {
                 Some(offset) => drop(self.acked.insert(offset, value)),
-                None => self.try_again(&mut tries, "take new records").await?,
+                None => self.try_again(&mut tries, "accept new records").await?,
             }
         }
         Some(self)
     }
 
-    /// Reads the whole partition, and passes over what its leader calls lost.
+    /// Reads the entire partition, and skips the ranges that its leader reports as lost.
     pub async fn read(mut self) -> Option<(Self, Remains)> {
         let (mut remains, mut position, mut tries) = (Remains::default(), 0, 0);
         loop {
@@ -110,7 +115,7 @@ impl Salvager {
                 None => {}
             }
             if position <= before {
-                self.try_again(&mut tries, &format!("serve offset {position}, or say that it is lost"))
+                self.try_again(&mut tries, &format!("serve offset {position}, or report it as lost"))
                     .await?;
             }
         }
@@ -134,7 +139,8 @@ impl Salvager {
         Some(data)
     }
 
-    /// Asks the leader where an earlier leader epoch ends, as a consumer does to notice that records were cut (KIP-320).
+    /// Queries the leader for the end offset of an earlier leader epoch, as a consumer does to detect a
+    /// truncation (KIP-320).
     pub async fn end_of_epoch(mut self, leader_epoch: i32) -> Option<(Self, i64)> {
         let partitions =
             vec![wire::OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch }];
@@ -144,23 +150,23 @@ impl Salvager {
             let answer = self.client.ask(To::Leader(self.topic.key(0)), &request).await;
             match answer.and_then(|mut answer| answer.topics.pop()?.partitions.pop()) {
                 Some(end) if !end.error_code.is_error() => return Some((self, end.end_offset)),
-                _ => self.try_again(&mut tries, "tell the end of a leader epoch").await?,
+                _ => self.try_again(&mut tries, "return the end offset of a leader epoch").await?,
             }
         }
     }
 
-    /// Has the controller forget a broker, as an operator does for one that is gone for good.
+    /// Unregisters a broker, as an operator does for a broker that is permanently lost.
     pub async fn unregister(mut self, broker_id: i32) -> Option<Self> {
         let (request, mut tries) = (wire::UnregisterBrokerRequest { broker_id }, 0);
         loop {
             match self.client.ask(To::Controller, &request).await.map(|answer| answer.error_code) {
                 Some(ErrorCode::None | ErrorCode::BrokerIdNotRegistered) => return Some(self),
-                _ => self.try_again(&mut tries, "forget a broker").await?,
+                _ => self.try_again(&mut tries, "unregister a broker").await?,
             }
         }
     }
 
-    /// Has some replica lead, as an operator does who accepts a loss.
+    /// Requests unclean elections until the topic has a leader, as an operator does who accepts data loss.
     pub async fn elect_unclean(mut self) -> Option<Self> {
         let mut tries = 0;
         // The lost broker may have been the last replica of other partitions, too.
@@ -174,7 +180,8 @@ impl Salvager {
         Some(self)
     }
 
-    /// Leaves one replica of a partition of an internal topic, which flushes each record from now on.
+    /// Reassigns a partition of an internal topic to the single replica `broker`, and configures the topic to
+    /// flush every record.
     pub async fn keep_only(
         mut self,
         (topic, partition_index): (&'static str, i32),
@@ -192,7 +199,7 @@ impl Salvager {
         Some(self)
     }
 
-    /// Commits offset 1 for each of these groups.
+    /// Commits offset 1 in the disaster topic for each of `groups`.
     pub async fn commit(mut self, groups: Vec<String>) -> Option<Self> {
         let mut tries = 0;
         for group in &groups {
@@ -201,14 +208,14 @@ impl Salvager {
                 let answer = self.client.ask(To::Coordinator(group), &request).await;
                 match answer.and_then(|mut answer| answer.topics.pop()?.partitions.pop()) {
                     Some(result) if !result.error_code.is_error() => break,
-                    _ => self.try_again(&mut tries, "take a commit").await?,
+                    _ => self.try_again(&mut tries, "accept a commit").await?,
                 }
             }
         }
         Some(self)
     }
 
-    /// Those of these groups that do not have offset 1.
+    /// Returns the subset of `groups` whose committed offset is not 1, that is, whose commit was lost.
     pub async fn without_offset(mut self, groups: Vec<String>) -> Option<(Self, Vec<String>)> {
         let (mut without, mut tries) = (Vec::new(), 0);
         for group in groups {
@@ -217,7 +224,7 @@ impl Salvager {
                     .await
                 {
                     Some(found) => break found,
-                    None => self.try_again(&mut tries, "tell a committed offset").await?,
+                    None => self.try_again(&mut tries, "return a committed offset").await?,
                 }
             };
             if found != [(0, 1)] {

@@ -1,4 +1,5 @@
-//! Carries the requests of the schema registry's clients to whole nodes: each to any node, over Kafka's protocol.
+//! Connects the simulated schema registry clients to full nodes. Each request goes to a random node, over the
+//! Kafka protocol.
 
 use super::Workload;
 use crate::shared::rng::Rng;
@@ -9,14 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The registry takes changes only where it is open; no simulated node binds the port. Its segments are small, so that they are compacted.
+/// The node settings for the schema registry. The registry accepts changes only if its listener is configured,
+/// although no simulated node binds the port. Small segments make compaction occur during a run.
 pub(crate) const CONFIG: [(&str, &str); 2] =
     [("highwater.schemas.listener", "127.0.0.1:8081"), ("offsets.topic.segment.bytes", "1024")];
 
-/// How long the clients may take to finish in a healthy cluster.
+/// The longest that the schema registry clients may take to finish in a healthy cluster.
 const SETTLE_MAX: Duration = Duration::from_secs(40);
 
-/// Starts these clients.
+/// Starts a client task for each of the schema registry `actors`.
 pub(crate) fn begin(
     world: &Arc<World>,
     clients: &NodeHandle,
@@ -42,7 +44,8 @@ async fn run(mut client: Client, mut actor: Actor) {
                 return history.complain(oracle, what);
             }
         }
-        // A request counts from the moment at which it can leave: one that never does would weaken the oracles.
+        // Connect before drawing the request: a request that is recorded but never sent would weaken the
+        // oracles.
         let Some(connection) = Box::pin(client.connection(To::Any)).await else { continue };
         let Some(call) = actor.next(&mut world.history().schemas) else { return };
         let answer = Box::pin(carry(&connection, &call)).await;

@@ -1,4 +1,5 @@
-//! Members of a share group: they take records, finish with most of them, give some back, and forget a few (O32 to O35).
+//! Simulated share group members. They acquire records, accept most of them, release or reject some, and let a
+//! few locks expire (O32 to O35).
 
 use super::acknowledging::{AcquiredRecords, Held, LAST_EPOCH, by_partition, in_fetch, renews};
 use super::admin;
@@ -22,19 +23,20 @@ use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ApiKey, ErrorCode};
 use std::sync::Weak;
 
-/// The group whose members share the work.
+/// The id of the run's main share group.
 pub const SHARERS: &str = "group-sharers";
 
-/// Where its dead letters go.
+/// The name of the main share group's dead-letter topic.
 const LETTERS: &str = "dlq.sharers";
 
 /// The resource type of groups in configuration requests.
 pub(super) const GROUP_RESOURCE: i8 = 32;
 
-/// The broker takes its time to send the last dead letters, and forgotten records are locked for a while.
+/// The maximum number of rounds for draining the share group. It allows time for the broker to write the last
+/// dead letters, and for the locks of abandoned records to expire.
 const DRAIN_STEPS_MAX: u32 = 600;
 
-/// The session with one broker.
+/// A member's state of its share session with one broker.
 #[derive(Debug, Default)]
 struct Session {
     epoch: i32,
@@ -42,28 +44,31 @@ struct Session {
     held: AcquiredRecords,
 }
 
-/// A member.
+/// A simulated share group member that fetches records, acknowledges them at random, and checks each delivery
+/// against the history.
 #[derive(Debug)]
 pub struct Sharer {
     client: Client,
     topic: TopicInfo,
     number: usize,
     member_id: String,
-    /// It speaks the version that has renewals (KIP-1222).
+    /// Whether the member uses API versions that support lock renewal (KIP-1222).
     may_renew: bool,
-    /// It is the last member, which does not dawdle, and accepts nearly everything.
+    /// Whether this is the final member that drains the group. A draining member never stalls, and accepts
+    /// nearly every record.
     is_draining: bool,
     epoch: i32,
     assigned: Vec<i32>,
     sessions: SortedMap<i32, Session>,
 }
 
-/// Has the group begin with the first record, and keep what it gives up.
+/// Configures the share group to start at the earliest offset and to write dead letters to `DEAD_LETTER_TOPIC`.
 pub async fn prepare(client: &mut Client) {
     begin_with(client, "earliest").await;
 }
 
-/// Says with which record the group begins where it has not begun yet.
+/// Sets the share group's `share.auto.offset.reset` to `strategy`, which applies to partitions without a start
+/// offset, and sets its dead-letter topic. Retries until it succeeds.
 pub async fn begin_with(client: &mut Client, record: &str) {
     let settings = [("share.auto.offset.reset", record), ("errors.deadletterqueue.topic.name", LETTERS)];
     while !client.world.is_stopping() {
@@ -72,11 +77,12 @@ pub async fn begin_with(client: &mut Client, record: &str) {
             _ => client.pause().await,
         }
     }
-    // Brokers hear of it a little later, and where a group begins is decided once.
+    // Wait for the brokers to learn of the setting, because a group's start offset is decided only once.
     client.rest(500, 500).await;
 }
 
-/// Where a group is in the partitions of a topic, as its coordinator tells.
+/// Returns a share group's start offset and lag in each partition of `topic`, as its coordinator reports them.
+/// Returns `None` on any failure.
 pub async fn positions(
     client: &mut Client,
     group_id: &str,
@@ -99,7 +105,7 @@ pub(super) const fn place(topic: &TopicInfo, partition: i32, offset: i64) -> Pla
 }
 
 impl Sharer {
-    /// A member that has not joined.
+    /// Creates a member that has not joined the share group yet.
     pub fn new(mut client: Client, topic: TopicInfo, number: usize) -> Self {
         let may_renew = client.rng.happens(700);
         if may_renew {
@@ -111,10 +117,10 @@ impl Sharer {
         Self { client, topic, number, member_id, may_renew, is_draining: false, epoch: 0, assigned, sessions }
     }
 
-    /// Works until the run stops.
+    /// Fetches and acknowledges records until the run stops.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
-            // Nobody to tell: whoever is refused, or gets no answer, tries again.
+            // A failure needs no handling: after a rejection or a lost response, the next round retries.
             let _ = self.turn().await;
             self.client.rest(5, 150).await;
         }
@@ -126,10 +132,10 @@ impl Sharer {
         }
         for (broker, partitions) in self.by_leader().await {
             self.fetch(broker, &partitions).await?;
-            // Some take so long that their records are others' by then.
+            // Some pauses are so long that the locks expire and other members acquire the records.
             let longest = if !self.is_draining && self.client.rng.happens(80) { 3000 } else { 40 };
             self.client.rest(0, longest).await;
-            // Otherwise the next fetch says it.
+            // Otherwise the next fetch carries the acknowledgements.
             if self.client.rng.happens(600) {
                 self.say(broker).await?;
             }
@@ -179,13 +185,15 @@ impl Sharer {
         by_leader
     }
 
-    /// Begins a request: when it left, and who leads the partitions then.
+    /// Captures the state just before a request is sent: the time, the leadership of each partition, and the
+    /// history's loss counter.
     fn sends(&self) -> (Instant, SortedMap<PartitionKey, Reign>, u64) {
         let history = self.client.world.history();
         (self.client.world.now(), history.reigns.clone(), history.losses)
     }
 
-    /// In which epochs a broker leads the partitions now, as it sees that itself.
+    /// Returns the leader epoch of each assigned partition that `broker` currently leads, read directly from
+    /// the broker's replicas.
     fn epochs(&self, broker: i32) -> SortedMap<i32, i32> {
         let node = self.client.world.history().nodes.get(&broker).and_then(Weak::upgrade);
         let epoch = |index: &i32| {
@@ -245,7 +253,7 @@ impl Sharer {
         for data in answers() {
             self.client.heed(data.error_code);
             let partition = data.partition_index;
-            // A leader that was elected anew meanwhile may not know how often it gave out a record.
+            // A leader that was re-elected during the request may not know the delivery count of a record.
             let epoch = epochs.get(&partition).filter(|epoch| before.get(&partition) == Some(*epoch));
             let reign = reigns.get(&self.topic.key(partition)).zip(epoch);
             let reign = reign.map(|(reign, epoch)| Reign { epoch: *epoch, ..*reign });
@@ -257,7 +265,8 @@ impl Sharer {
         Some(())
     }
 
-    /// Notes what came, and decides what becomes of it.
+    /// Records and checks the deliveries in one partition of a ShareFetch response, and chooses an
+    /// acknowledgement for each acquired record.
     fn take(&mut self, by: Exchange, data: &ShareFetchResponsePartitionData) {
         let partition = data.partition_index;
         let batches = batch::whole_batches(data.records.clone());
@@ -265,7 +274,7 @@ impl Sharer {
         let values: SortedMap<i64, _> = records.map(|r| (r.offset.0, r.value.unwrap_or_default())).collect();
         for run in &data.acquired_records {
             self.client.note(format_args!(
-                "has {partition} {} to {}, {}.",
+                "acquired partition {partition} offsets {} to {}, delivery {}",
                 run.first_offset, run.last_offset, run.delivery_count
             ));
             for offset in run.first_offset..=run.last_offset {
@@ -276,7 +285,7 @@ impl Sharer {
                 }
                 let Some(value) = values.get(&offset) else {
                     history
-                        .complain("O35", format_args!("offset {offset} was handed out without its record"));
+                        .complain("O35", format_args!("offset {offset} was acquired without its record"));
                     continue;
                 };
                 let known = history.partition(self.topic.key(partition));
@@ -289,12 +298,13 @@ impl Sharer {
         }
     }
 
-    /// Draws what the member will say of a record that it has had since then.
+    /// Randomly chooses how the member will acknowledge the record at `position`, or abandons the record so
+    /// that its lock expires.
     fn decide(&mut self, broker: i32, at: (i32, i64), since: Instant) {
         let Some(session) = self.sessions.get_mut(&broker) else { return };
         let kind = match self.client.rng.below(if self.is_draining { 100 } else { 20 }) {
             0..=2 if !self.is_draining => {
-                // Forgotten: its lock runs out.
+                // Abandon the record, so that its lock expires.
                 session.held.remove(&at);
                 return;
             }
@@ -307,7 +317,8 @@ impl Sharer {
         session.held.insert(at, Held { since, kind });
     }
 
-    /// Says what became of the records that a broker gave out.
+    /// Sends the pending acknowledgements for `broker` in a ShareAcknowledge request, which sometimes also
+    /// closes the session.
     async fn say(&mut self, broker: i32) -> Option<()> {
         let Some(session) = self.sessions.get_mut(&broker).filter(|session| !session.held.is_empty()) else {
             return Some(());
@@ -339,7 +350,8 @@ impl Sharer {
         answer.map(drop)
     }
 
-    /// Acknowledgements are about to leave: from now on they may count.
+    /// Records in the history that these acknowledgements are about to be sent. From then on they may take
+    /// effect, even if no response arrives.
     fn says(&self, broker: i32, held: &AcquiredRecords, sent: Instant) {
         let mut history = self.client.world.history();
         for ((partition, offset), held) in held {
@@ -352,7 +364,8 @@ impl Sharer {
         }
     }
 
-    /// Takes the answer to acknowledgements, with a code for each partition.
+    /// Handles the broker's response to the acknowledgements of `acquired`. `codes` has the error code of each
+    /// partition.
     fn hears(
         &mut self,
         broker: i32,
@@ -366,8 +379,8 @@ impl Sharer {
         }
         let said: Vec<_> =
             held.iter().map(|((partition, offset), held)| (partition, offset, held.kind)).collect();
-        self.client.note(format_args!("says to {broker} {said:?}: {codes:?}"));
-        // Who leads matters for what is handed out only.
+        self.client.note(format_args!("acknowledges to {broker} {said:?}: {codes:?}"));
+        // Leadership matters only for checking deliveries.
         let by =
             Exchange { member: self.number, broker, sent, received: self.client.world.now(), reign: None };
         for (at, held) in held {
@@ -391,14 +404,15 @@ impl Sharer {
                 let outcome = history.shares.confirmed(at, held.since, by, held.verdict());
                 history.judge("O32", outcome);
             }
-            // It was another's by then.
+            // The member no longer held the record's lock.
             Some(ErrorCode::InvalidRecordState) => history.shares.refused(at, &by),
-            // It may count all the same.
+            // The acknowledgement may have taken effect anyway.
             _ => {}
         }
     }
 
-    /// O35: with nothing going wrong any more, a member that works on brings every record to an end.
+    /// Consumes after the faults have ended, and checks that every record is eventually accepted or
+    /// dead-lettered (O35) and that the lag reaches 0 (O47).
     pub async fn drain(mut self) {
         self.is_draining = true;
         let mut letters = Letters::of(LETTERS);
@@ -409,7 +423,8 @@ impl Sharer {
             }
             let shared = self.client.world.history().totals.shared;
             let _ = self.turn().await;
-            // A fetch of cold records brings only one small block, so a turn that gets on does not count.
+            // A fetch from the object store returns only one small block, so a round that makes progress does
+            // not count against the limit.
             if self.client.world.store().is_some() && self.client.world.history().totals.shared > shared {
                 continue;
             }
@@ -434,7 +449,8 @@ impl Sharer {
         }
     }
 
-    /// O47: where nothing is left to read, the lag is 0.
+    /// Whether the coordinator reports a lag of 0 for every partition, as O47 requires once all records are
+    /// finished.
     async fn has_no_lag(&mut self) -> bool {
         let told = positions(&mut self.client, SHARERS, &self.topic.name).await;
         told.is_some_and(|partitions| partitions.iter().all(|partition| partition.lag == 0))
@@ -442,11 +458,12 @@ impl Sharer {
 
     fn unfinished(&self, letters: &SortedSet<Place>) -> Option<(i32, i64)> {
         let mut history = self.client.world.history();
-        // An operator may have added some.
+        // An operator may have added partitions.
         let of_topic = history.partitions.keys().filter(|(topic, _)| *topic == self.topic.id);
         let partitions: Vec<i32> = of_topic.map(|(_, partition)| *partition).collect();
         if history.losses > 0 && partitions.len() > self.topic.partitions as usize {
-            // The power cut may have taken the group's state, and a group that begins now begins with the next record.
+            // The power loss may have destroyed the group's state, and a group that starts now starts at the
+            // latest offset.
             return None;
         }
         partitions.into_iter().find_map(|partition| {

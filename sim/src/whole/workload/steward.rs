@@ -1,20 +1,25 @@
-//! An operator who looks after the topics of all features, internal ones included, and often restarts a leader right after a change.
+//! An operator that changes the topics of all features, including internal topics, and often requests a restart
+//! of the leader right after a change.
 //!
-//! A node keeps in memory what it must also find on its disk. Only a restart soon after a change shows that the two differ.
+//! A node's in-memory state must match what it would recover from its disk. Only a restart soon after a change
+//! reveals a difference between the two.
 
 use super::admin::{self, TOPIC_RESOURCE};
 use super::commons::COMMONS;
 use crate::whole::client::{Client, To};
 use highwater_protocol::messages as wire;
 
-/// Topics that other operators delete, or whose replicas they have chosen.
+/// Name prefixes of the topics that this operator leaves alone, because other operators delete them or have
+/// chosen their replicas.
 const OTHERS: [&str; 6] = ["edge", "comes-and-goes", "expendable", "idle-", "survey-", "tool-"];
 
-/// The steward gives these topics more partitions. The clients of the others cannot follow that.
+/// The topics to which this operator may add partitions. The clients of other topics cannot handle new
+/// partitions.
 const GROWING: [&str; 2] = [COMMONS, "dlq.sharers"];
 const PARTITIONS_MAX: usize = 3;
 
-/// Settings that change how a log lies on the disk and not what it holds. No other operator sets them.
+/// Topic settings that affect how a log is stored on disk, but not its contents. No other operator changes
+/// them.
 const SETTINGS: [(&str, &str); 4] = [
     ("segment.jitter.ms", "100"),
     ("segment.jitter.ms", "0"),
@@ -24,7 +29,7 @@ const SETTINGS: [(&str, &str); 4] = [
 
 const RESTART_PERMILLE: u32 = 500;
 
-/// Works until the faults end.
+/// Makes random changes to topics until the faults end.
 pub(super) async fn run(mut client: Client) {
     while !client.world.is_stopping() && !client.world.is_calm() {
         act(&mut client).await;
@@ -36,7 +41,7 @@ async fn act(client: &mut Client) -> Option<()> {
     let request =
         wire::MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
     let mut topics = client.ask(To::Any, &request).await?.topics;
-    // Only the clients of the common topic can follow a deletion of records, so it gets more turns.
+    // Only the clients of the mixed topic can handle deleted records, so that topic is chosen more often.
     let deletes = client.rng.happens(400);
     topics.retain(|topic| {
         let name = topic.name.as_deref().unwrap_or_default();
@@ -63,7 +68,8 @@ async fn act(client: &mut Client) -> Option<()> {
     Some(())
 }
 
-/// Deletes up to a recent offset, which often lies inside of a transaction.
+/// Deletes the mixed topic's records up to a recent offset, which often falls inside a transaction, and checks
+/// the new log start (O13).
 async fn delete_records(client: &mut Client, partition: &wire::MetadataResponsePartition) -> Option<()> {
     let partition_index = partition.partition_index;
     let offset = {
@@ -73,7 +79,7 @@ async fn delete_records(client: &mut Client, partition: &wire::MetadataResponseP
         *removable_before = offset.max(*removable_before);
         offset
     };
-    // The answer has an error for the second partition, and for the second topic.
+    // The second partition and the second topic do not exist, so the response has errors for them.
     let partitions =
         [partition_index, 99].map(|partition_index| wire::DeleteRecordsPartition { partition_index, offset });
     let topics = [COMMONS, "not-there"]
@@ -87,13 +93,13 @@ async fn delete_records(client: &mut Client, partition: &wire::MetadataResponseP
         client
             .world
             .history()
-            .complain("O13", format_args!("{COMMONS}: a deletion before {offset} gets {result:?}"));
+            .complain("O13", format_args!("{COMMONS}: a deletion before {offset} returns {result:?}"));
     }
     Some(())
 }
 
 async fn grow(client: &mut Client, name: String, count: i32) -> Option<()> {
-    client.note(format_args!("{name} is to have {count} partitions"));
+    client.note(format_args!("{name} grows to {count} partitions"));
     let topics = vec![wire::CreatePartitionsTopic { name, count, assignments: None }];
     client
         .ask(
@@ -104,12 +110,13 @@ async fn grow(client: &mut Client, name: String, count: i32) -> Option<()> {
     Some(())
 }
 
-/// Moves a partition to three neighbouring nodes, and lets the first of them lead.
+/// Reassigns a partition to up to three nodes with consecutive ids, and requests a preferred leader election
+/// for it.
 async fn reassign(client: &mut Client, name: String, partition_index: i32) -> Option<()> {
     let nodes = client.world.hosts.len() as i32;
     let first = client.rng.below(nodes as u64) as i32;
     let replicas: Vec<i32> = (0..nodes.min(3)).map(|step| (first + step) % nodes + 1).collect();
-    client.note(format_args!("{name} {partition_index} is to move to {replicas:?}"));
+    client.note(format_args!("{name} {partition_index} is reassigned to {replicas:?}"));
     let partitions = vec![wire::ReassignablePartition { partition_index, replicas: Some(replicas) }];
     let topics = vec![wire::ReassignableTopic { name: name.clone(), partitions }];
     let request = wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() };

@@ -1,6 +1,8 @@
-//! Clients that a scenario tells: how many of each kind, how fast producers are, and what they all work on.
+//! The workload that a scenario file specifies: the number of clients of each kind, the producers' pace, and
+//! the topic that they all use.
 //!
-//! The same numbers mean the same in the direct driver, whose clients are others (`direct/clients/producer.rs` and so on).
+//! The same parameters have the same meaning in the direct driver, which has its own clients
+//! (`direct/clients/producer.rs` and others).
 
 use super::admin::{self, Operator};
 use super::consumer::Consumer;
@@ -14,7 +16,8 @@ use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Makes the topic, with so many partitions, and starts everyone. Nothing if the run stops before the topic is there.
+/// Creates the topic with `partitions` partitions, and starts the clients that `spec` describes. Returns an
+/// empty workload if the run stops before the topic exists.
 pub async fn begin(
     world: &Arc<World>,
     clients: &NodeHandle,
@@ -56,7 +59,8 @@ pub async fn begin(
     Workload { tasks, topics: vec![orders], groups }
 }
 
-/// The first one is that which every cluster has.
+/// Returns the id of the scenario's consumer group number `index`. Group 0 is `READERS`, the default group of
+/// cluster runs.
 fn group_name(at: usize) -> String {
     if at == 0 { READERS.to_owned() } else { format!("{READERS}-{at}") }
 }

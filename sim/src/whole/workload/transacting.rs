@@ -1,4 +1,5 @@
-//! Carries the requests of the clients of transactions over the wire, in every version of their generation of the protocol.
+//! Connects the simulated transactional clients to full nodes. Each request uses any API version that belongs
+//! to its client's generation of the transaction protocol.
 
 use super::{Workload, admin};
 use crate::shared::rng::Rng;
@@ -17,12 +18,13 @@ use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the auditor may take once the faults are over.
+/// The longest that the auditing client may take to finish after the faults have ended. Exceeding it violates
+/// O31.
 const CLOSING_MAX: Duration = Duration::from_secs(50);
 
 type Answer = Result<Told, ErrorCode>;
 
-/// Makes the topics and starts the clients.
+/// Creates the topics of the transaction workload, and starts its clients.
 pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let mut setup = Client::new(world, rng.fork(), "setup");
     let compacted = [
@@ -46,6 +48,7 @@ pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, work
     }
 }
 
+/// Sends the requests of one simulated transactional client to the cluster, and passes the responses back.
 struct Carrier {
     client: Client,
     topics: [TopicInfo; 2],
@@ -187,7 +190,8 @@ impl Carrier {
         Told::Offset(Offset(answer.base_offset)).unless(answer.error_code)
     }
 
-    /// Beside the offset that counts it commits some of receipts, which nobody reads.
+    /// Sends TxnOffsetCommit for `partition` of the payments topic. The request also commits offsets of the
+    /// receipts topic, which no client reads.
     async fn hold(&mut self, ask: &Ask, partition: i32, offset: Offset, is_stranger: bool) -> Answer {
         let at = |partition_index| wire::TxnOffsetCommitRequestPartition {
             partition_index,
@@ -235,7 +239,8 @@ impl Carrier {
             .unless(partition.error_code)
     }
 
-    /// A third of the fetches go to any broker, which may be a follower.
+    /// Sends a `read_committed` fetch. During the faults, a third of these fetches go to a random broker, which
+    /// may be a follower.
     async fn read(&mut self, (topic, partition): NamedPartition, offset: Offset) -> Answer {
         let TopicInfo { name, id, .. } = self.topic(topic);
         let partitions = vec![wire::FetchPartition {
@@ -272,7 +277,7 @@ impl Carrier {
         .unless(data.error_code)
     }
 
-    /// O24: a coordinator describes each id that it lists.
+    /// Checks that a transaction coordinator can describe every transactional id that it lists (O24).
     async fn survey(&mut self) {
         let to = To::Transaction("copier");
         let Some(listed) = self.client.ask(to, &wire::ListTransactionsRequest::default()).await else {

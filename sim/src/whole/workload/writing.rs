@@ -1,4 +1,4 @@
-//! Plain writes of one record to a partition's leader, with acks=all.
+//! Simple writes of a single record to a partition's leader, with acks=all.
 
 use crate::whole::client::{Client, To, TopicInfo};
 use crate::whole::history::PartitionKey;
@@ -7,7 +7,8 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{Builder, Codec};
 use highwater_protocol::messages::{PartitionProduceData, ProduceRequest, TopicProduceData};
 
-/// A request with one record, in a batch that `builder` has begun.
+/// Builds an acks=all Produce request with one record. `builder` supplies the batch's codec and producer
+/// fields.
 pub fn request(topic: &TopicInfo, index: i32, mut builder: Builder, value: &[u8]) -> ProduceRequest {
     builder.push(Clock::wall(), None, Some(value), &[]);
     let partition_data = vec![PartitionProduceData { index, records: Some(builder.build().bytes().clone()) }];
@@ -15,14 +16,14 @@ pub fn request(topic: &TopicInfo, index: i32, mut builder: Builder, value: &[u8]
     ProduceRequest { acks: -1, timeout_ms: 2000, topic_data, transactional_id: None }
 }
 
-/// Sends such a request once, and returns the record's offset if it was acknowledged.
+/// Sends a single-record Produce request once, and returns the record's offset if it was acknowledged.
 pub async fn send(client: &mut Client, partition: PartitionKey, request: &ProduceRequest) -> Option<i64> {
     let answer =
         client.ask(To::Leader(partition), request).await?.responses.pop()?.partition_responses.pop()?;
     client.succeeded(answer.error_code).map(|()| answer.base_offset)
 }
 
-/// Writes a record of no producer once, and returns its offset if it was acknowledged.
+/// Writes one record without a producer id and without retries, and returns its offset if it was acknowledged.
 pub async fn write(client: &mut Client, topic: &TopicInfo, partition: i32, value: &Bytes) -> Option<i64> {
     let request = request(topic, partition, Builder::new(Codec::None), value);
     send(client, topic.key(partition), &request).await

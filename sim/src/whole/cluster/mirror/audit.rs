@@ -1,4 +1,5 @@
-//! The end of a run: all our nodes start again, and each replica has all that was promised (O79, O80, O81).
+//! The last phase of a mirror run: all target nodes restart, and each replica must contain every acknowledged
+//! record (O79, O80, O81).
 
 use super::ledger::{Place, Side, Stage};
 use super::operator::MIRROR;
@@ -32,7 +33,8 @@ impl Pair {
         self.check_sound()
     }
 
-    /// Each partition has taken new records, and the late group has committed.
+    /// Checks that each target partition has acknowledged a new record, and that the `LATE` group has committed
+    /// an offset at the target.
     fn check_clients_work(&self) -> Result<(), String> {
         let ledger = self.migration.ledger();
         if let Some(place) =
@@ -42,7 +44,7 @@ impl Pair {
         }
         match ledger.commits.get(&(Side::Ours, LATE, 0)).and_then(|register| register.acked) {
             Some(_) => Ok(()),
-            None => Err(format!("the group {LATE} has committed nothing here")),
+            None => Err(format!("the group {LATE} has committed nothing at the target")),
         }
     }
 
@@ -88,7 +90,8 @@ impl Pair {
         self.count_traps(&replicas[0].log);
     }
 
-    /// Whether a log has all that one cluster has acknowledged, and that was not deleted on purpose.
+    /// Checks that `log` contains every record that the cluster `side` acknowledged, except for those that
+    /// retention or DeleteRecords removed.
     fn check_acked(&self, side: Side, place: Place, log: &LogDump) -> Result<(), String> {
         let deleted_there = if side == Side::Source { self.migration.watch().source_start(place) } else { 0 };
         let deleted_here = if place.0 == RETAINED { log.start } else { 0 };
@@ -107,7 +110,8 @@ impl Pair {
         }
     }
 
-    /// Counts what a promotion has to get right, so that a sweep shows whether its runs get there.
+    /// Counts producer id collisions and the abort markers of a failover in `log`, so that a seed sweep shows
+    /// whether its runs cover these cases.
     fn count_traps(&self, log: &LogDump) {
         let producers = |are_own: bool| {
             let headers =
@@ -127,7 +131,8 @@ impl Pair {
     }
 }
 
-/// No batch that one of our producers has sent again is in the log twice.
+/// Checks that no record written after the promotion appears twice in the log, even if its producer retried the
+/// batch.
 fn check_written_once(log: &LogDump) -> Result<(), String> {
     let mut seen = SortedMap::new();
     let own = log
@@ -142,7 +147,8 @@ fn check_written_once(log: &LogDump) -> Result<(), String> {
     Ok(())
 }
 
-/// Each copied transaction has its marker before the first record of our producers.
+/// Checks that each copied transaction has its marker before the first record that a producer wrote directly to
+/// the target.
 fn check_copied_transactions_end(log: &LogDump) -> Result<(), String> {
     let mut open = SortedMap::new();
     for batch in &log.batches {
@@ -157,7 +163,7 @@ fn check_copied_transactions_end(log: &LogDump) -> Result<(), String> {
     }
     match open.first_key_value() {
         Some((producer, offset)) => {
-            Err(format!("the copied transaction of {producer} from {offset} on has no marker"))
+            Err(format!("the copied transaction of producer {producer} that starts at offset {offset} has no marker"))
         }
         None => Ok(()),
     }

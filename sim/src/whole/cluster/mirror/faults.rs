@@ -1,4 +1,4 @@
-//! The beginning of a run, and the faults of both clusters and of the link between them.
+//! Sets up a mirror run, and injects faults into both clusters and into the link between them.
 
 use super::ledger::{Migration, Side, Stage};
 use super::{LOOSE, NODES, Pair, operator, source_operator};
@@ -12,7 +12,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// One side has few elections in some runs, so that its epochs stay below those of the other.
+/// The fault profiles from which each cluster draws. Some cause few elections, so that one cluster's leader
+/// epochs stay below the other's.
 const PROFILES: [Profile; 6] = [
     Profile::Mixed,
     Profile::Mixed,
@@ -23,7 +24,7 @@ const PROFILES: [Profile; 6] = [
 ];
 
 impl Pair {
-    /// Starts both clusters, fills the source for a moment, and creates the mirror.
+    /// Starts both clusters, lets producers write to the source for a short time, and creates the mirror.
     pub(super) async fn begin(&mut self) -> Option<()> {
         for at in 0..NODES {
             self.ours.start(at).await;
@@ -52,7 +53,7 @@ impl Pair {
         let ms = self.rng.within(4000, 12_000);
         let mut here = self.draw_trouble();
         let mut there = self.draw_trouble();
-        // The source is no subject of the run, and a voter less would only slow it down.
+        // The source is not under test, and losing one of its voters would only slow the run down.
         there.leave_out(|kind| kind == Kind::EmptyDisk);
         let (mut source_rng, link_rng) = (self.rng.fork(), self.rng.fork());
         let Self { ours, source, migration, .. } = self;
@@ -87,7 +88,7 @@ impl Pair {
     }
 }
 
-/// Restarts one node after the other, which gives each partition new leaders.
+/// Restarts the nodes one at a time, which forces elections and so raises the leader epoch of each partition.
 async fn raise_epochs(cluster: &mut Cluster) {
     for at in 0..NODES {
         cluster.stop(at).await;
@@ -96,7 +97,8 @@ async fn raise_epochs(cluster: &mut Cluster) {
     }
 }
 
-/// The leader of the loose topic commits records alone, and dies. Its operator then elects the other replica.
+/// Makes the source lose committed records of the `LOSSY` topic: the leader commits records while its follower
+/// is down, and is then killed. The source's operator then elects the follower in an unclean election.
 async fn lose_records(source: &mut Cluster, rng: &mut Rng) -> Option<()> {
     source.pass(rng.within(300, 1500)).await;
     let (leader, partition) = source.leader_of((LOOSE, 0))?;
@@ -117,10 +119,11 @@ async fn lose_records(source: &mut Cluster, rng: &mut Rng) -> Option<()> {
     Some(())
 }
 
-/// Cuts or mends the ways between these of our nodes and the source.
+/// Disconnects or reconnects, in both directions, the network between the target nodes in `nodes` and all
+/// source nodes.
 pub(super) fn set_link_cut(migration: &Migration, nodes: &[usize], is_cut: bool) {
     let (ours, source) = (migration.world(Side::Ours), migration.world(Side::Source));
-    ours.note(format_args!("the link of the machines {nodes:?} to the source: cut {is_cut}"));
+    ours.note(format_args!("link from machines {nodes:?} to the source: disconnected {is_cut}"));
     let ip = |host: &String| host.parse::<IpAddr>().expect("a node's host is an address");
     for here in nodes.iter().map(|at| ip(&ours.hosts[*at])) {
         for (from, to) in source.hosts.iter().map(ip).flat_map(|there| [(here, there), (there, here)]) {
@@ -129,7 +132,8 @@ pub(super) fn set_link_cut(migration: &Migration, nodes: &[usize], is_cut: bool)
     }
 }
 
-/// Some cuts last longer than the source keeps records and tombstones.
+/// Disconnects target nodes from the source at random times during the next `ms` milliseconds. Some outages
+/// last longer than the source retains records and tombstones.
 async fn cut_link_now_and_then(migration: &Migration, mut rng: Rng, ms: u64) {
     let end = Instant::now() + Duration::from_millis(ms);
     loop {

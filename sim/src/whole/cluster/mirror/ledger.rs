@@ -1,4 +1,4 @@
-//! What the clients and the oracles of a run with a mirror share.
+//! The state that the clients and the oracles of a mirror run share.
 
 use super::watch::Watch;
 use crate::shared::rng::Rng;
@@ -10,55 +10,63 @@ use highwater_core::sync::{Mutex, MutexGuard};
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// One of the two clusters.
+/// Identifies the source or the target cluster of a mirror run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
     Source,
     Ours,
 }
 
-/// How far a run is.
+/// The stage of a mirror run. A run passes through the stages in declaration order, and clients poll the stage
+/// to decide when to start and stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
+    /// Faults hit both clusters while producers write to the source.
     #[default]
     Faults,
-    /// Nobody writes, and the copy catches up.
+    /// The faults have ended and no producer writes, so that the copy can catch up.
     Settling,
-    /// Producers write at the source again, and others try here. From now on the source loses no record.
+    /// Producers write to the source again, and other producers try to write to the target. From this stage on,
+    /// the source loses no record.
     Moving,
-    /// The source's clients end, and the operator sends `promote` or `failover`.
+    /// The source's clients exit, and the operator sends `promote` or `failover`.
     Closing,
-    /// The command has succeeded.
+    /// The `promote` or `failover` command has succeeded.
     Moved,
-    /// Our clients end.
+    /// The target's clients exit, and the final audit follows.
     Over,
 }
 
-/// A partition by its topic's name, which is the same in both clusters.
+/// A topic name and partition index. Topic names, unlike topic ids, are the same in both clusters.
 pub(super) type Place = (&'static str, i32);
 
-/// What clients were told.
+/// The records and offset commits that the clients of a mirror run sent, and their acknowledgements, for the
+/// oracles to check.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pub(super) stage: Stage,
-    /// Whether the run ends with `failover`. Set before that command is sent.
+    /// Whether the run ends with `failover` instead of `promote`. Set before that command is sent.
     pub(super) fails_over: bool,
-    /// How many records were made. Each has its number as its value.
+    /// The number of records generated so far. Each record's value is its serial number.
     pub(super) records: u64,
-    /// The records of transactions that nobody has tried to commit.
+    /// The values of transactional records whose producer has not tried to commit them. No `read_committed`
+    /// consumer may receive these.
     pub(super) uncommitted: SortedSet<Bytes>,
-    /// The records that readers must get, by offset: acknowledged, and committed if they are of a transaction.
+    /// The record values that consumers must receive, by cluster, partition and offset. Each was acknowledged
+    /// and, if transactional, committed.
     pub(super) acked: SortedMap<(Side, Place), SortedMap<i64, Bytes>>,
-    /// What each group has committed in each partition of the orders.
+    /// The offset commits for the `ORDERS` topic, by cluster, group and partition.
     pub(super) commits: SortedMap<(Side, &'static str, i32), Register>,
 }
 
-/// The state of a run beside its two clusters.
+/// The state of a mirror run that clients and oracles share: the world of each cluster, the random settings,
+/// the history and the copy oracle.
 #[derive(Debug)]
 pub(crate) struct Migration {
     ours: Arc<World>,
     source: Arc<World>,
-    /// Whether the mirror has `--keep-longer`.
+    /// Whether the mirror was created with `--keep-longer`, so that the target retains records that the source
+    /// has deleted.
     pub(super) keeps_longer: bool,
     /// `delete.retention.ms` of the compacted topic.
     pub(super) tombstone_ms: u64,
@@ -67,13 +75,13 @@ pub(crate) struct Migration {
 }
 
 impl Migration {
-    /// Tombstones go within a run.
+    /// A `delete.retention.ms` short enough for tombstones to expire within a run.
     pub(super) const SHORT_TOMBSTONE_MS: u64 = 3000;
 
     pub(super) fn draw(ours: &Arc<World>, source: Arc<World>, rng: &mut Rng) -> Self {
         let keeps_longer = rng.happens(250);
         let tombstone_ms = *rng.pick(&[Self::SHORT_TOMBSTONE_MS, 3_600_000]);
-        ours.note(format_args!("keeps longer {keeps_longer}, tombstones stay for {tombstone_ms} ms"));
+        ours.note(format_args!("keep-longer {keeps_longer}, tombstones are retained for {tombstone_ms} ms"));
         let (ledger, watch) = (Mutex::default(), Mutex::default());
         Self { ours: ours.clone(), source, keeps_longer, tombstone_ms, ledger, watch }
     }
@@ -102,7 +110,8 @@ impl Migration {
         self.ledger().stage < stage
     }
 
-    /// Our history has the complaints and the totals of the whole run.
+    /// Reports a violation of `oracle` in the target's history, which holds the violation and the totals for
+    /// both clusters.
     pub(super) fn complain(&self, oracle: &'static str, what: impl Display) {
         self.ours.history().complain(oracle, what);
     }
@@ -115,7 +124,8 @@ impl Migration {
         count(&mut self.ours.history().totals.mirror);
     }
 
-    /// A complaint about either cluster ends the run of both.
+    /// Copies a violation of the source into the target's history, and stops the source if the target is
+    /// stopping. A violation in either cluster thus ends the run of both.
     pub(super) fn share_complaints(&self) {
         if let Some(complaint) = &self.source.history().complaint {
             self.complain(complaint.oracle, format_args!("at the source: {}", complaint.what));

@@ -1,13 +1,17 @@
-//! A run with two clusters of whole nodes: ours mirrors the source, and then takes its place.
+//! Simulates a migration between two clusters of full nodes: the target mirrors the source, and then replaces
+//! it.
 //!
-//! | stage | what happens | file |
+//! A run passes through these phases in order:
+//!
+//! | phase | what happens | module |
 //! | --- | --- | --- |
-//! | faults | Both clusters and the link between them fail, while clients and two operators work. | `faults` |
-//! | settling | Each partition catches up, or has stopped for a true reason and is truncated. The logs are compared. | `settling` |
-//! | moving | `promote` or `failover`, with crashes at its steps. New producers write here, and the groups go on here. | `moving` |
-//! | over | All our nodes start again, and every replica is checked. | `audit` |
+//! | faults | Faults hit both clusters and the link between them, while clients and two operators are active. | `faults` |
+//! | settling | Each partition catches up, or has stopped for a valid reason and is truncated. The logs are compared. | `settling` |
+//! | cutover | `promote` or `failover` runs, with crashes at its steps. New producers write to the target, and the groups resume there. | `cutover` |
+//! | audit | All target nodes restart, and every replica is checked. | `audit` |
 //!
-//! The oracles of a single cluster watch both clusters all the time. `watch` adds those of the copied batches.
+//! The single-cluster oracles check both clusters throughout the run. The `copy_oracle` module adds checks of
+//! the copied batches.
 
 mod audit;
 mod faults;
@@ -38,37 +42,38 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How many nodes each cluster has.
+/// The number of nodes in each cluster.
 const NODES: usize = 3;
 
-/// Has transactions and groups. The source deletes its records by request, and may add a partition.
+/// A topic that transactional producers and consumer groups use. The source's operator sends DeleteRecords for
+/// it, and may add a partition.
 const ORDERS: &str = "orders";
-/// Has transactions, and is compacted.
+/// A compacted topic that transactional producers write to.
 const PLACES: &str = crate::whole::workload::PLACES;
-/// Has transactions, and keeps only a second of records.
+/// A topic that transactional producers write to, and whose size limit retains only about a second of records.
 const RETAINED: &str = "retained";
-/// Loses records in unclean elections at the source.
+/// A topic that loses records in unclean leader elections at the source.
 const LOOSE: &str = "loose";
-/// Is deleted and created again at the source.
+/// A topic that the source's operator deletes and recreates.
 const RENEWED: &str = "renewed";
 
 const TOPICS: [&str; 5] = [ORDERS, PLACES, RETAINED, LOOSE, RENEWED];
 
-/// How long anything may take once the faults have ended.
+/// The longest that a run waits for a condition or a client before it reports a liveness violation.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a run is a function of, beside the build.
+/// The parameters of a mirror simulation. Together with the build, they determine the run completely.
 #[derive(Clone, Debug, Default)]
 pub struct MirrorPlan {
-    /// Decides everything.
+    /// The seed from which all random choices of the run derive.
     pub seed: u64,
-    /// Guards that are switched off.
+    /// The guards (safety checks) that are disabled in this run.
     pub off: Vec<Guard>,
-    /// Whether the trace is shown while the run goes.
+    /// Whether to print the trace during the run.
     pub is_printing: bool,
 }
 
-/// Runs a plan, on a thread of its own.
+/// Runs the mirror simulation that `plan` describes on a dedicated thread.
 pub fn run(plan: &MirrorPlan) -> RunResult {
     let own = plan.clone();
     let variables = crate::whole::run::variables("HIGHWATER_MIRROR_SEED", plan.seed, &plan.off);
@@ -85,10 +90,10 @@ async fn whole_run(plan: MirrorPlan, shared: Shared) {
     world.note(format_args!("seed {}, durable {is_durable}, resets {reset_permille}", plan.seed));
 
     let mut pair = Pair::new(&world, rng);
-    // A stage gives up at the first complaint, which the history keeps.
+    // A stage returns early at the first violation, which the history has recorded.
     let _ = pair.live().await;
 
-    // Live tasks of a dropped runtime leak: end them, and let madsim notice.
+    // Tasks that are still alive leak when the runtime is dropped. Kill them, and give madsim time to clean up.
     Handle::current().kill(pair.clients.id());
     for at in 0..NODES {
         pair.ours.end_if_running(at, End::Kill);
@@ -97,14 +102,14 @@ async fn whole_run(plan: MirrorPlan, shared: Shared) {
     sleep(Duration::from_millis(5)).await;
 }
 
-/// Both clusters, and the machine of all clients.
+/// The source and target clusters of a mirror run, and the simulated machine that hosts all clients.
 struct Pair {
     ours: Cluster,
     source: Cluster,
     clients: NodeHandle,
     migration: Arc<Migration>,
     rng: Rng,
-    /// The clients that have not been waited for, each with the stage at which it ends.
+    /// The client tasks that have not been awaited yet, each with the stage at which it exits.
     tasks: Vec<(Stage, JoinHandle<()>)>,
 }
 
@@ -136,18 +141,19 @@ impl Pair {
         Client::new(self.migration.world(side), self.rng.fork(), name)
     }
 
-    /// Starts a client that ends by itself at the stage `until`.
+    /// Spawns a client task. The client must exit on its own once the run reaches the stage `until`.
     fn spawn(&mut self, until: Stage, client: impl Future<Output = ()> + Send + 'static) {
         self.tasks.push((until, self.clients.spawn(client)));
     }
 
-    /// Nothing if an oracle has complained.
+    /// Returns `None` if an oracle of either cluster has reported a violation, so that `?` ends the run.
     fn check_sound(&self) -> Option<()> {
         self.migration.share_complaints();
         (!self.ours.world.is_stopping()).then_some(())
     }
 
-    /// Lets time pass, and watches both clusters.
+    /// Advances simulated time by `ms` milliseconds, and runs the oracles of both clusters every 25 ms. Returns
+    /// `None` after a violation.
     async fn pass(&mut self, ms: u64) -> Option<()> {
         for _ in 0..ms.div_ceil(25) {
             sleep(Duration::from_millis(25)).await;
@@ -163,7 +169,8 @@ impl Pair {
         self.pass(ms).await
     }
 
-    /// Waits until `check` passes. If it never does, its last sentence is the complaint of `oracle`.
+    /// Waits until `check` passes. After `LIVENESS_TIMEOUT`, reports the last error of `check` as a violation
+    /// of `oracle` and returns `None`.
     async fn await_that(
         &mut self,
         oracle: &'static str,
@@ -179,15 +186,16 @@ impl Pair {
         Some(())
     }
 
-    /// Waits for a client, which is to do `what`.
+    /// Waits for a client task and returns its result. Reports an L13 violation that names `description` if the
+    /// task does not finish in time.
     async fn finish<T>(&mut self, what: &str, task: JoinHandle<T>) -> Option<T> {
         let has_ended =
-            |_: &Self| if task.is_finished() { Ok(()) } else { Err(format!("{what} does not end")) };
+            |_: &Self| if task.is_finished() { Ok(()) } else { Err(format!("{what} does not finish")) };
         self.await_that("L13", &has_ended).await?;
-        Some(task.await.expect("nobody cancels a client, and its panic ends the run"))
+        Some(task.await.expect("client tasks are never cancelled, and a panic in one ends the run"))
     }
 
-    /// Begins a stage, and waits for the clients that end with it.
+    /// Advances the run to `stage`, and waits for the clients that exit at that stage.
     async fn enter(&mut self, stage: Stage) -> Option<()> {
         self.migration.enter(stage);
         let ending = Vec::from_iter(self.tasks.extract_if(.., |(until, _)| *until <= stage));
@@ -197,13 +205,13 @@ impl Pair {
         Some(())
     }
 
-    /// Sends a command until it is carried out.
+    /// Sends a mirror command to the target cluster, retries until it succeeds, and returns the reply.
     async fn command(&mut self, command: Command) -> Option<Answer> {
         let (what, client) = (format!("{command:?}"), self.client(Side::Ours, "operator"));
         self.finish(&what, self.clients.spawn(operator::insist(client, command))).await
     }
 
-    /// Ends all faults, and waits until our cluster is whole.
+    /// Ends all faults in the target cluster, and waits until that cluster is healthy.
     async fn heal_ours(&mut self) -> Option<()> {
         self.ours.heal().await;
         self.ours.await_health().await;

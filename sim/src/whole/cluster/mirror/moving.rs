@@ -1,4 +1,5 @@
-//! The move: `promote` or `failover` while the copy is behind, with crashes at the steps of the command.
+//! The cutover phase of a mirror run: `promote` or `failover` runs while the copy lags, and nodes crash at the
+//! steps of the command.
 
 use super::faults::set_link_cut;
 use super::ledger::{Side, Stage};
@@ -10,27 +11,29 @@ use highwater_mirror::message::Command;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a step is waited for. If it takes longer, it goes without a crash.
+/// How long to wait for the command to reach a step. After this timeout, no crash is injected at that step.
 const STEP_MS_MAX: u64 = 8000;
 
-/// A moment of `promote` or `failover`.
+/// The progress of a `promote` or `failover` command as the simulator observes it. A command passes through the
+/// steps in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
-    /// The command is on its way.
+    /// The command has been sent, and has had no visible effect yet.
     Sent,
-    /// The controller has appended the batch that closes the topics, and has not committed it.
+    /// The controller has appended, but not yet committed, the metadata batch that starts the promotion or
+    /// failover of the topics.
     Closing,
-    /// A node has applied that batch.
+    /// A node has applied the metadata batch that starts the promotion or failover.
     Closed,
-    /// The controller has appended a further batch, which is usually the one that lets producers in.
+    /// The controller has appended a further metadata batch, usually the one that makes the topics writable.
     Opening,
-    /// A node has applied that one.
+    /// A node has applied the metadata batch that makes the topics writable.
     Opened,
     /// A promoted leader has appended its first batch: an abort marker, or records.
     Written,
 }
 
-/// What ends a fault of the move.
+/// The action that ends a fault injected during the cutover.
 enum Undo {
     Start(Side, usize),
     MendLink,
@@ -66,7 +69,8 @@ impl Pair {
         self.heal_ours().await
     }
 
-    /// Takes the source away in the middle of its clients' work. A source that is only cut off comes back later.
+    /// Prepares a failover: usually kills or disconnects the source while its clients are active. A source that
+    /// is only disconnected becomes reachable again later. Returns the `failover` command.
     async fn lose_source(&mut self) -> Option<Command> {
         self.migration.ledger().fails_over = true;
         if self.rng.happens(600) {
@@ -79,7 +83,8 @@ impl Pair {
         Some(Command::Failover(operator::scope(&[])))
     }
 
-    /// Stops the source's clients, often while the link is cut.
+    /// Prepares a promotion: stops the source's clients, often while the link is disconnected. Returns the
+    /// `promote` command.
     async fn stop_at_source(&mut self, undos: &mut Vec<(Instant, Undo)>) -> Option<Command> {
         let command = Command::Promote { scope: operator::scope(&[]), fences: false };
         if self.rng.happens(150) {
@@ -95,14 +100,15 @@ impl Pair {
         Some(command)
     }
 
-    /// L13: a promotion lapses if its command is interrupted. The source's producers still write, so it cannot succeed.
+    /// Sends `promote` once without retrying, and checks that the interrupted promotion lapses (L13). The
+    /// promotion cannot succeed, because the source's producers are still writing.
     async fn abandon(&mut self, command: Command) -> Option<()> {
         let mut client = self.client(Side::Ours, "operator");
         let attempt = self.clients.spawn(async move { operator::ask(&mut client, &command).await });
         self.finish("an attempt of `promote`", attempt).await?;
         let has_lapsed = |pair: &Self| match pair.phase() {
             Some(MirrorPhase::Copying) => Ok(()),
-            phase => Err(format!("nobody waits for the promotion, and {ORDERS} is {phase:?}")),
+            phase => Err(format!("the promotion was abandoned, but {ORDERS} is {phase:?}")),
         };
         self.await_that("L13", &has_lapsed).await?;
         self.migration.count(|totals| totals.lapses += 1);
@@ -139,7 +145,8 @@ impl Pair {
         }
     }
 
-    /// Follows the command by the millisecond, because some steps last no longer than a message takes.
+    /// Waits for each step of the command, and may crash nodes at that step. Polls every millisecond, because
+    /// some steps last only as long as one message is in transit.
     async fn crash_at_steps(&mut self, mut undos: Vec<(Instant, Undo)>) -> Option<()> {
         for step in [Step::Closing, Step::Closed, Step::Opening, Step::Opened, Step::Written] {
             for waited_ms in 0..STEP_MS_MAX {
@@ -172,7 +179,8 @@ impl Pair {
         }
     }
 
-    /// Ends the active controller, a leader, all our nodes, or a node of the source.
+    /// Crashes the target's active controller, a target partition leader, all target nodes, or a source
+    /// partition leader, and schedules the restarts in `recoveries`.
     fn crash(&mut self, step: Step, undos: &mut Vec<(Instant, Undo)>) {
         let topic = *self.rng.pick(&[ORDERS, PLACES, RETAINED]);
         let (side, victims) = match self.rng.below(8) {
@@ -186,7 +194,7 @@ impl Pair {
             if cluster.machines[at].node().is_none() || !cluster.may_die(at) {
                 continue;
             }
-            cluster.world.note(format_args!("a crash at the step {step:?}"));
+            cluster.world.note(format_args!("crash at step {step:?}"));
             let how = cluster.bound(at, *self.rng.pick(&[End::Kill, End::PowerCut]));
             cluster.end(at, how);
             self.migration.count(|totals| totals.crashes_at_steps += 1);

@@ -1,4 +1,4 @@
-//! The operator of our cluster, who sends the commands of `highwater mirror`.
+//! The simulated operator of the target cluster, which sends the commands of `highwater mirror`.
 
 use super::ledger::{Migration, Side, Stage};
 use super::readers::LATE;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 pub(super) const MIRROR: &str = "old";
 
-/// These topics of the mirror; all if there are none.
+/// Returns the scope that selects `topics` of the mirror, or all of its topics if `topics` is empty.
 pub(super) fn scope(topics: &[&str]) -> Scope {
     Scope { mirror: MIRROR.to_owned(), topics: topics.iter().map(|name| (*name).to_owned()).collect() }
 }
@@ -29,7 +29,7 @@ pub(super) fn create(migration: &Migration, rng: &mut Rng) -> Command {
         copies_rules: rng.happens(500),
         keeps_longer: migration.keeps_longer,
         bytes_per_second_max: rng.happens(200).then_some(30_000),
-        // Ten rounds are no longer than tombstones stay.
+        // Ten intervals must not exceed the tombstone retention.
         interval_ms: 300,
         is_paused: false,
         schemas_url: None,
@@ -37,17 +37,17 @@ pub(super) fn create(migration: &Migration, rng: &mut Rng) -> Command {
     Command::Create { name: MIRROR.to_owned(), mirror: Box::new(mirror) }
 }
 
-/// `resume --truncate` of the whole mirror.
+/// Returns the command `resume --truncate` for all topics of the mirror.
 pub(super) fn truncate() -> Command {
     Command::Resume { scope: scope(&[]), truncates: true }
 }
 
-/// Sends a command once, to any node.
+/// Sends a mirror command to any node without retrying. Returns `None` if the command fails.
 pub(super) async fn ask(client: &mut Client, command: &Command) -> Option<Answer> {
     send(client, command).await?.ok()
 }
 
-/// `None` if no node can be reached.
+/// Sends a mirror command to any node, and traces the result. Returns `None` if no node is reachable.
 async fn send(client: &mut Client, command: &Command) -> Option<Result<Answer, ClientError>> {
     let connection = client.connection(To::Any).await?;
     let answer = highwater_mirror_link::ask(&connection, command).await;
@@ -62,7 +62,8 @@ async fn send(client: &mut Client, command: &Command) -> Option<Result<Answer, C
     Some(answer)
 }
 
-/// Sends a command until it is carried out. If a stopped partition holds a promotion up, the operator follows its advice.
+/// Retries a mirror command until it succeeds. If a stopped partition or an offset conflict blocks a promotion,
+/// applies the remedy first.
 pub(super) async fn insist(mut client: Client, command: Command) -> Answer {
     loop {
         let said = match send(&mut client, &command).await {
@@ -81,7 +82,8 @@ pub(super) async fn insist(mut client: Client, command: Command) -> Answer {
     }
 }
 
-/// The early group has moved for good, which the mirror cannot always tell from a trial.
+/// Reconfigures the mirror to copy only the offsets of the `LATE` group. The early group has moved to the
+/// target permanently, which the mirror cannot always distinguish from a trial run.
 async fn keep_offsets_of_early_group(client: &mut Client) {
     let Some(Answer::Status(mut all)) = ask(client, &Command::Status { name: None }).await else { return };
     let Some(status) = all.pop() else { return };
@@ -89,14 +91,15 @@ async fn keep_offsets_of_early_group(client: &mut Client) {
     ask(client, &Command::Create { name: status.name, mirror: Box::new(mirror) }).await;
 }
 
-/// Pauses, resumes and truncates during the faults. A command that fails is not repeated.
+/// Pauses, resumes and truncates the mirror at random during the fault stage. Failed commands are not retried.
 pub(super) async fn meddle(mut client: Client, migration: Arc<Migration>) {
     while migration.is_before(Stage::Settling) {
         client.rest(300, 2500).await;
         let (pause, resume) = match client.rng.below(4) {
             0 => (Some(scope(&[])), truncate()),
             1 => {
-                // Not the compacted topic: there a plain `resume` accepts that tombstones are missing.
+                // Exclude the compacted topic: for that topic, a plain `resume` accepts that tombstones are
+                // missing.
                 let topic = scope(&[*client.rng.pick(&[ORDERS, RETAINED, LOOSE])]);
                 (Some(topic.clone()), Command::Resume { scope: topic, truncates: false })
             }

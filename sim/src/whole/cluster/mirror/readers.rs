@@ -1,4 +1,5 @@
-//! A reader of committed records (O78), and two groups that move from the source to us (O79, O82).
+//! The consumers of a mirror run: a `read_committed` consumer (O78), and two groups that move from the source
+//! to the target (O79, O82).
 
 use super::ledger::{Migration, Place, Side, Stage};
 use super::{ORDERS, Pair, TOPICS};
@@ -12,14 +13,17 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, messages as wire};
 use std::sync::Arc;
 
-/// The group that moves during the faults, long before the producers.
+/// The group that moves to the target during the fault stage, long before the producers do.
 const EARLY: &str = "early";
-/// The group that stops at the source with the producers, and starts here after the promotion.
+/// The group that stops at the source together with the producers, and resumes at the target after the
+/// promotion.
 pub(super) const LATE: &str = "late";
 
-/// What OffsetFetch says where a group has no offset.
+/// The offset that OffsetFetch returns for a partition in which the group has no committed offset.
 const NO_OFFSET: i64 = -1;
 
+/// A `read_committed` consumer of one cluster. It either reads all topics without a group, or reads and commits
+/// offsets for a group.
 struct Reader {
     client: Client,
     migration: Arc<Migration>,
@@ -47,7 +51,8 @@ impl Pair {
 }
 
 impl Reader {
-    /// Reads one partition after the other, and now and then one from its start again.
+    /// Fetches from random partitions until the run finishes, and occasionally rereads a partition from its
+    /// start.
     async fn consume(mut self) {
         let mut positions = SortedMap::new();
         while self.migration.is_before(Stage::Over) {
@@ -62,7 +67,8 @@ impl Reader {
         }
     }
 
-    /// Fetches once, from the log's start if there is no position. Returns the next position.
+    /// Fetches once from `position`, or from the log start if that is `None`, and checks the records if they
+    /// come from the target (O78). Returns the next position.
     async fn read(&mut self, topic: &TopicInfo, place: Place, position: Option<i64>) -> Option<i64> {
         let fetch_offset = match position {
             Some(position) => position,
@@ -106,10 +112,11 @@ impl Reader {
         if let Some((offset, value)) =
             seen.range(from..).find(|(_, value)| ledger.uncommitted.contains(*value))
         {
-            return Err(format!("gets {value:?} at offset {offset}, which nobody has committed"));
+            return Err(format!("receives {value:?} at offset {offset}, which was never committed"));
         }
         for (side, from) in [(Side::Source, from.max(deleted_before).min(to)), (Side::Ours, from)] {
-            // A failover aborts transactions that the source may commit, and gives the source's last offsets to other records.
+            // A failover aborts transactions that the source may still commit, and reuses the source's last
+            // offsets for other records.
             if side == Side::Source && ledger.fails_over {
                 continue;
             }
@@ -118,7 +125,7 @@ impl Reader {
                 acked.range(from..to).find(|(at, value)| seen.get(*at) != Some(*value))
             {
                 return Err(format!(
-                    "misses {value:?} of {side:?} at offset {offset}, and gets {:?}",
+                    "misses {value:?} of {side:?} at offset {offset}, and receives {:?}",
                     seen.get(offset)
                 ));
             }
@@ -126,7 +133,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Works for a group from the stage `from` on. Before that it only looks at the group's offsets.
+    /// Reads and commits for `group` from the stage `from` until the stage `until`. Before `from`, only fetches
+    /// and checks the group's offsets.
     async fn work(mut self, group: &'static str, from: Stage, until: Stage) {
         while self.migration.is_before(until) {
             let works = !self.migration.is_before(from);
@@ -136,7 +144,7 @@ impl Reader {
 
     async fn take_turn(&mut self, group: &'static str, works: bool) {
         self.client.rest(50, 300).await;
-        // After an error the next turn begins with the group's offsets again.
+        // After an error, the next round starts again from the group's committed offsets.
         let _ = self.read_and_commit(group, works).await;
     }
 
@@ -182,7 +190,8 @@ impl Reader {
         Some(())
     }
 
-    /// Judges an offset that our coordinator has told.
+    /// Checks a committed offset that the target's coordinator returned against the group's commits in both
+    /// clusters and the end of the copy (O79, O82).
     fn judge_offset(&self, group: &'static str, partition: i32, offset: i64, works: bool) {
         let end = {
             let mut watch = self.migration.watch();
@@ -197,11 +206,11 @@ impl Reader {
         let (oracle, why) = if allows(here) && offset != NO_OFFSET {
             return;
         } else if here.acked.is_some() {
-            ("O82", format!("it has committed {here:?} here"))
+            ("O82", format!("it has committed {here:?} at the target"))
         } else if offset > end {
             ("O82", format!("the copy ends at {end}"))
         } else if starts_after_promotion && !allows(there) {
-            ("O79", format!("it has stopped with {there:?} at the source"))
+            ("O79", format!("it stopped with {there:?} at the source"))
         } else {
             return;
         };

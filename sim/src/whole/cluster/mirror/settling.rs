@@ -1,4 +1,5 @@
-//! After the faults each partition catches up or has stopped for a true reason (L13). Then the copy equals its source (O77).
+//! The settling phase of a mirror run. After the faults, each partition must catch up or have stopped for a
+//! valid reason (L13). The copy must then equal its source (O77).
 
 use super::ledger::{Migration, Place, Side, Stage};
 use super::source_operator::{self, MIN_ISR};
@@ -20,7 +21,8 @@ impl Pair {
         self.source.heal().await;
         self.ours.heal().await;
         self.enter(Stage::Settling).await?;
-        // The copy of the loose topic needs only one replica in sync, too. If that one has lost its disk, an operator has to act.
+        // The copy of the `LOSSY` topic also requires only one in-sync replica. If that replica has lost its
+        // disk, only an unclean election restores a leader.
         if self.ours.budget.has_lost_disk() {
             let client = self.client(Side::Ours, "elector");
             self.spawn(
@@ -31,7 +33,7 @@ impl Pair {
         self.source.await_health().await;
         self.heal_ours().await?;
         let tighten = source_operator::tighten(self.client(Side::Source, "operator"));
-        self.finish("a change of a setting", self.clients.spawn(tighten)).await?;
+        self.finish("the change of min.insync.replicas", self.clients.spawn(tighten)).await?;
         self.await_catching_up().await?;
         self.ours.await_equality().await;
         self.ours.compare();
@@ -41,13 +43,14 @@ impl Pair {
         self.check_sound()
     }
 
-    /// Waits until nothing is missing. Once all other partitions have caught up, the operator truncates the stopped ones.
+    /// Waits until the target has copied everything from the source (L13). Sends `resume --truncate` for
+    /// stopped partitions once all other partitions have caught up.
     async fn await_catching_up(&mut self) -> Option<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let answer = self.command(Command::Status { name: None }).await?;
-            let Answer::Status(statuses) = answer else { panic!("`status` is answered with {answer:?}") };
-            let status = statuses.first().expect("nobody has deleted the mirror");
+            let Answer::Status(statuses) = answer else { panic!("unexpected reply to `status`: {answer:?}") };
+            let status = statuses.first().expect("the mirror has not been deleted");
             let why = match self.stops(status) {
                 Ok(stops) if stops.is_empty() => {
                     let reports =
@@ -74,7 +77,8 @@ impl Pair {
         }
     }
 
-    /// The partitions that have stopped for a true reason, if all others have caught up.
+    /// Returns the partitions whose copying has stopped for a valid reason. Returns an error if any other
+    /// partition has not caught up.
     fn stops(&self, status: &MirrorStatus) -> Result<Vec<(Place, Stop)>, String> {
         let mut stops = Vec::new();
         for place in self.source.places() {
@@ -82,7 +86,7 @@ impl Pair {
             let partition = topic.and_then(|topic| topic.partitions.get(place.1 as usize));
             let report = partition.and_then(|partition| partition.report.as_ref());
             let report =
-                report.ok_or_else(|| format!("nobody reports on {place:?}; {:?}", status.trouble))?;
+                report.ok_or_else(|| format!("no broker reports on {place:?}; {:?}", status.trouble))?;
             match &report.state {
                 CopyState::Stopped(stop) if self.is_true(place, report, stop)? => {
                     stops.push((place, stop.clone()));
@@ -91,7 +95,7 @@ impl Pair {
                 _ => {
                     let LogDump { start, end, .. } = self.source.leaders_log(place)?;
                     return Err(format!(
-                        "{place:?} goes from {start} to {end} at the source, and is {report:?}"
+                        "{place:?} spans {start} to {end} at the source, and its report is {report:?}"
                     ));
                 }
             }
@@ -114,13 +118,13 @@ impl Pair {
 
     fn check_metadata_follow(&self) -> Result<(), String> {
         if let Some(name) = TOPICS.into_iter().find(|name| self.is_of_another_topic(name)) {
-            return Err(format!("{name} is not the copy of the source's present topic, and has not stopped"));
+            return Err(format!("{name} is not the copy of the source's current topic, and has not stopped"));
         }
         let image = self.ours.newest_image().unwrap_or_default();
         let loose = image.topic(LOOSE).map(|topic| image.config(&ConfigResource::Topic(topic.id)));
         match loose.and_then(|settings| settings.get(MIN_ISR)) {
             Some(value) if value == "2" => Ok(()),
-            other => Err(format!("{MIN_ISR} of {LOOSE} is 2 at the source, and {other:?} here")),
+            other => Err(format!("{MIN_ISR} of {LOOSE} is 2 at the source, and {other:?} at the target")),
         }
     }
 
@@ -145,12 +149,12 @@ impl Pair {
                 let was_deleted = at.0 < self.migration.watch().source_start(place);
                 self.migration.keeps_longer && was_deleted && !report.open_transactions.is_empty()
             }
-            // The source has all its topics again, and only sound batches.
+            // By now all source topics exist again, and the source has no corrupt batch.
             Stop::Deleted | Stop::Unreadable(..) => false,
         })
     }
 
-    /// Whether each of our replicas has the source's log.
+    /// Checks that each target replica of a partition matches the log of the source's leader.
     fn check_equal(&self, place: Place) -> Result<(), String> {
         let theirs = self.source.leaders_log(place)?;
         for ours in self.ours.replicas_of(place)? {
@@ -180,7 +184,7 @@ fn has_batch(log: &LogDump, batch: &DumpedBatch) -> bool {
     log.batches_within(offset..offset + 1).iter().any(|other| other.header.crc == batch.header.crc)
 }
 
-/// Compares two logs from the later of their starts on.
+/// Checks that two logs contain the same batches, starting at the larger of their start offsets.
 fn check_same_batches(ours: &LogDump, theirs: &LogDump) -> Result<(), String> {
     let shared = ours.start.max(theirs.start)..i64::MAX;
     for (one, other, name) in [(ours, theirs, "the source"), (theirs, ours, "the copy")] {
@@ -192,18 +196,20 @@ fn check_same_batches(ours: &LogDump, theirs: &LogDump) -> Result<(), String> {
     Ok(())
 }
 
-/// Two compacted logs differ in their batches, but each of the source's keys has the same last committed record in both.
+/// Checks that each key written at the source has the same last committed record in both compacted logs. The
+/// batches may differ, because each cluster compacts independently.
 pub(super) fn check_same_keys(ours: &LogDump, theirs: &LogDump) -> Result<(), String> {
     let (here, there) = (live_keys(ours), live_keys(theirs));
     match here.keys().chain(there.keys()).find(|key| here.get(*key) != there.get(*key)) {
         Some(key) => {
-            Err(format!("{key:?} is at {:?} here, and at {:?} at the source", here.get(key), there.get(key)))
+            Err(format!("{key:?} is at {:?} at the target, and at {:?} at the source", here.get(key), there.get(key)))
         }
         None => Ok(()),
     }
 }
 
-/// The offset of each of the source's keys whose last committed record is no tombstone.
+/// Returns the offset of the last committed record of each key that was written at the source. Omits keys whose
+/// last committed record is a tombstone.
 fn live_keys(log: &LogDump) -> SortedMap<Bytes, i64> {
     let mut open: SortedMap<ProducerId, Vec<&Arc<DumpedBatch>>> = SortedMap::new();
     let mut committed = Vec::new();

@@ -1,4 +1,5 @@
-//! The operator of the source, who creates its topics and changes them under the mirror.
+//! The simulated operator of the source cluster, which creates the topics and changes them while the mirror
+//! copies them.
 
 use super::ledger::{Migration, Stage};
 use super::{LOOSE, ORDERS, PLACES, RENEWED, RETAINED};
@@ -10,8 +11,9 @@ use std::sync::Arc;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
-/// Kafka's types of elections.
+/// Kafka's `ElectionType` code for a preferred leader election.
 const PREFERRED: i8 = 0;
+/// Kafka's `ElectionType` code for an unclean leader election.
 const UNCLEAN: i8 = 1;
 
 pub(super) async fn create_topics(mut client: Client, tombstone_ms: u64) -> Option<()> {
@@ -20,7 +22,7 @@ pub(super) async fn create_topics(mut client: Client, tombstone_ms: u64) -> Opti
         ("cleanup.policy", "compact"),
         ("segment.bytes", "1024"),
         ("min.cleanable.dirty.ratio", "0.1"),
-        // The oracles see each batch before the cleaner does.
+        // The lag lets the oracles see each batch before the cleaner compacts it.
         ("min.compaction.lag.ms", "200"),
         ("delete.retention.ms", tombstone_ms.as_str()),
     ];
@@ -39,7 +41,8 @@ pub(super) async fn create_topics(mut client: Client, tombstone_ms: u64) -> Opti
     admin::create_as(&mut client, loose, 1).await.map(drop)
 }
 
-/// From now on the loose topic is as safe as the others.
+/// Raises `min.insync.replicas` of the `LOSSY` topic to 2, so that the topic becomes as durable as the others.
+/// Retries until the change succeeds.
 pub(super) async fn tighten(mut client: Client) {
     while admin::configure(&mut client, (TOPIC_RESOURCE, LOOSE), &[(MIN_ISR, "2")]).await
         != Some(ErrorCode::None)
@@ -48,7 +51,8 @@ pub(super) async fn tighten(mut client: Client) {
     }
 }
 
-/// Lets any replica lead the loose topic whenever it has no leader.
+/// Periodically requests an unclean election for the `LOSSY` topic until the stage `until`, so that any replica
+/// can take over when the partition has no leader.
 pub(super) async fn elect_unclean(mut client: Client, migration: Arc<Migration>, until: Stage) {
     while migration.is_before(until) {
         client.rest(200, 600).await;
@@ -57,11 +61,12 @@ pub(super) async fn elect_unclean(mut client: Client, migration: Arc<Migration>,
     }
 }
 
-/// Works during the faults. About half of the kinds of changes are off in a run.
+/// Makes random administrative changes at the source during the fault stage. Each run enables each kind of
+/// change with a probability of 60 %.
 pub(super) async fn meddle(mut client: Client, migration: Arc<Migration>) {
     let kinds = Vec::from_iter((0..4).filter(|_| client.rng.happens(600)));
     while migration.is_before(Stage::Settling) && !kinds.is_empty() {
-        // A change that fails is not repeated.
+        // A failed change is not retried.
         let _ = match *client.rng.pick(&kinds) {
             0 => delete_records(&mut client).await,
             1 => elect(&mut client, PREFERRED, None).await,
@@ -81,12 +86,13 @@ async fn elect(
     let answer = client.ask(To::Controller, &request).await?;
     let mut results = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
     if results.any(|result| result.error_code == ErrorCode::None) {
-        client.world.note(format_args!("an election of type {election_type}"));
+        client.world.note(format_args!("election of type {election_type} succeeded"));
     }
     Some(())
 }
 
-/// Deletes all records of a partition, or all but the last few. The new start may lie inside of a batch.
+/// Deletes all records of a random partition, or all but the last few. The new log start offset may fall inside
+/// a batch.
 async fn delete_records(client: &mut Client) -> Option<()> {
     let name = *client.rng.pick(&[ORDERS, ORDERS, LOOSE]);
     let topic = admin::look_up(client, name).await?;
@@ -95,7 +101,7 @@ async fn delete_records(client: &mut Client) -> Option<()> {
     let offset = (end - *client.rng.pick(&[0, 1, 5, 40])).max(0);
     let partitions = vec![wire::DeleteRecordsPartition { partition_index, offset }];
     let topics = vec![wire::DeleteRecordsTopic { name: name.to_owned(), partitions }];
-    client.world.note(format_args!("{name} {partition_index} is to start at {offset}"));
+    client.world.note(format_args!("{name} {partition_index} deletes records before {offset}"));
     let request = wire::DeleteRecordsRequest { topics, timeout_ms: 2000 };
     client.ask(To::Leader(topic.key(partition_index)), &request).await.map(drop)
 }
@@ -107,7 +113,7 @@ async fn add_partition(client: &mut Client) -> Option<()> {
     client.ask(To::Controller, &request).await.map(drop)
 }
 
-/// Deletes a topic, and creates another one of its name.
+/// Deletes the `RECREATED` topic, and creates a new topic with the same name.
 async fn renew(client: &mut Client) -> Option<()> {
     let old = admin::look_up(client, RENEWED).await?;
     let topics = vec![wire::DeleteTopicState { name: None, topic_id: old.id }];

@@ -1,4 +1,5 @@
-//! O77, all the time: what our replicas count as committed was committed at the source, has no gap, and is not cut unasked.
+//! Checks O77 throughout a mirror run. Every batch that a target replica counts as committed was committed at
+//! the source, the copy has no gap, and the copy is truncated only on request.
 
 use super::ledger::{Migration, Place, Side};
 use super::{LOOSE, PLACES, TOPICS};
@@ -16,29 +17,34 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::Uuid;
 use std::sync::Arc;
 
-/// What was seen in the logs of both clusters.
+/// The oracle for O77. It polls the logs of both clusters, and compares the target's committed batches with
+/// those seen at the source.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     running: SortedMap<Side, Vec<(Arc<Node>, SimDisk)>>,
-    /// Up to where each replica has been read, and the newest epoch that it had then.
+    /// The read cursor of each replica, by cluster, node and partition: the replica's latest leader epoch at
+    /// the last poll, and the next offset to read.
     cursors: SortedMap<(Side, i32, PartitionKey), (LeaderEpoch, Offset)>,
-    /// Every batch that the source has committed at an offset. Lost records and cleaners make several of them.
+    /// The headers of all batches that the source has committed, by partition and base offset. Lost records and
+    /// compaction can put several batches at one offset.
     committed: SortedMap<(Place, Offset), Vec<BatchHeader>>,
     source_starts: SortedMap<Place, Offset>,
     our_ends: SortedMap<Place, Offset>,
     copies: SortedMap<Place, Replicated>,
 }
 
-/// What a copy must keep.
+/// The fully replicated part of a target partition, which the partition must retain unless a truncation was
+/// requested.
 #[derive(Debug)]
 struct Replicated {
-    /// The newest epoch in which it was led.
+    /// The latest leader epoch in which a leader of the target partition was observed.
     epoch: LeaderEpoch,
-    /// All replicas in sync had it up to here.
+    /// The offset up to which all in-sync replicas had the copy.
     end: Offset,
-    /// The newest epoch of a batch that all of them had. The cuts that were ordered up to that epoch are done.
+    /// The latest leader epoch of a batch that all in-sync replicas had. Truncations requested up to that epoch
+    /// are complete.
     batch_epoch: LeaderEpoch,
-    /// The cuts that were ordered, by the epoch that each began.
+    /// The offsets of the requested truncations, by the leader epoch that each request started.
     cuts: SortedMap<LeaderEpoch, Offset>,
 }
 
@@ -52,7 +58,9 @@ impl Replicated {
         }
     }
 
-    /// Judges a leader's position. An order allows one cut: to its offset, from its epoch on, until the copy has gone on.
+    /// Checks that a leader's copy position has not fallen below the replicated prefix, and advances the
+    /// prefix. A truncation request allows one truncation: to its offset, from its epoch on, and only until
+    /// copying has resumed.
     fn take(&mut self, position: CopyPosition, batch_epoch: Option<LeaderEpoch>) -> Result<(), String> {
         let is_open =
             |ordered_in: LeaderEpoch| self.batch_epoch < ordered_in && ordered_in <= position.leader_epoch;
@@ -60,7 +68,7 @@ impl Replicated {
         let least = open_cuts.map(|(_, to)| *to).fold(self.end, Offset::min);
         if position.end < least {
             return Err(format!(
-                "the copy was {self:?}, no order cuts it below {least}, and it is at {position:?}"
+                "the copy was {self:?}, no request truncates it below {least}, but it is at {position:?}"
             ));
         }
         self.epoch = position.leader_epoch;
@@ -70,29 +78,32 @@ impl Replicated {
     }
 }
 
-/// The batches that a replica has committed since the last look.
+/// The batches that a replica has committed since the oracle's last poll, and the replica's current offsets.
 struct News {
     from: Offset,
     batches: Vec<BatchHeader>,
     start: Offset,
     high_watermark: Offset,
     position: Option<CopyPosition>,
-    /// The epoch of the last batch that all replicas in sync have, if the leader knows it.
+    /// The leader epoch of the last batch that all in-sync replicas have. `None` if this replica is not a
+    /// leader that knows that batch.
     replicated_epoch: Option<LeaderEpoch>,
 }
 
 impl Watch {
-    /// The source may have deleted the records before this offset.
+    /// Returns the largest log start offset seen at the source. The source may have deleted the records before
+    /// that offset.
     pub(super) fn source_start(&self, place: Place) -> i64 {
         self.source_starts.get(&place).map_or(0, |start| start.0)
     }
 
-    /// The largest high watermark that any of our replicas has had.
+    /// Returns the largest high watermark seen on any target replica of the partition.
     pub(super) fn our_end(&self, place: Place) -> i64 {
         self.our_ends.get(&place).map_or(0, |end| end.0)
     }
 
-    /// Looks at both clusters: at the source first, because it has each batch before us.
+    /// Reads and checks the newly committed batches of all running nodes. Reads the source first, because the
+    /// source commits each batch before the target does.
     pub(super) fn look(&mut self, migration: &Migration) {
         for side in [Side::Source, Side::Ours] {
             for (node, disk) in self.running.get(&side).cloned().unwrap_or_default() {
@@ -117,7 +128,7 @@ impl Watch {
         }
         let cursor =
             self.cursors.entry((side, node.id().0, key)).or_insert((LeaderEpoch::NONE, Offset::ZERO));
-        // A broken cell is complained of elsewhere.
+        // Another oracle reports a broken cell.
         let Ok(news) = partition.inspect(|replica, log| read_on(replica, log, cursor)) else { return };
         if side == Side::Source {
             return self.note_source(place, &news);
@@ -151,7 +162,7 @@ impl Watch {
         for batch in news.batches.iter().filter(|batch| !is_promoted(batch.leader_epoch)) {
             let theirs = self.committed.get(&(place, batch.base_offset)).map_or(&[][..], Vec::as_slice);
             let is_copy = |it: &BatchHeader| it.crc == batch.crc || (is_compacted && is_remainder(batch, it));
-            // With `--keep-longer`, an empty batch may stand for the last offset that the source has deleted.
+            // With `--keep-longer`, an empty batch may fill the last offset that the source has deleted.
             let ends_gap =
                 keeps_longer && batch.record_count == 0 && batch.next_offset().0 <= self.source_start(place);
             if !ends_gap && !theirs.iter().any(is_copy) {
@@ -178,7 +189,8 @@ impl Watch {
         let replicated = self.copies.entry(place).or_insert_with(Replicated::nothing);
         let ordered = copy.cuts.iter().filter(|cut| cut.partition == id.partition);
         replicated.cuts.extend(ordered.map(|cut| (cut.leader_epoch, cut.to)));
-        // One replica in sync is enough for the loose topic, here too. So a power cut can take its records.
+        // The `LOSSY` topic requires only one in-sync replica at the target too, so a power loss can destroy
+        // its committed records.
         if place.0 == LOOSE || position.leader_epoch < replicated.epoch {
             return Ok(());
         }
@@ -188,14 +200,14 @@ impl Watch {
 
 fn read_on(replica: &Replica, log: &Log, (epoch, next): &mut (LeaderEpoch, Offset)) -> News {
     let (start, end) = (log.log_start(), replica.high_watermark().min(log.settled_end()));
-    // After an election or a cut, the log may have other batches at the offsets that were read.
+    // After an election or a truncation, the log may have different batches at offsets that were already read.
     if *epoch != replica.epochs().latest() || *next > end || *next < start {
         (*epoch, *next) = (replica.epochs().latest(), start);
     }
     let from = *next;
     let mut batches = Vec::new();
     if from < end {
-        // A log that does not read is complained of elsewhere.
+        // Another oracle reports an unreadable log.
         let headers = log.batches_from(from).map_while(Result::ok).map(|located| located.header);
         batches.extend(headers.take_while(|batch| batch.next_offset() <= end));
         *next = batches.last().map_or(from, BatchHeader::next_offset);
@@ -206,21 +218,22 @@ fn read_on(replica: &Replica, log: &Log, (epoch, next): &mut (LeaderEpoch, Offse
     News { from, batches, start, high_watermark: replica.high_watermark(), position, replicated_epoch }
 }
 
-/// Whether a cleaner can have made `cleaned` of `whole`.
+/// Whether the batch `cleaned` can be the result of compacting the batch `original`.
 fn is_remainder(cleaned: &BatchHeader, whole: &BatchHeader) -> bool {
     let identity =
         |it: &BatchHeader| (it.last_offset_delta, it.producer_id, it.producer_epoch, it.base_sequence);
     identity(cleaned) == identity(whole) && cleaned.record_count <= whole.record_count
 }
 
-/// One replica with its whole log.
+/// The complete log of one replica, with the id of its node.
 pub(super) struct ReplicaLog {
     pub(super) node: i32,
     pub(super) log: LogDump,
 }
 
 impl Cluster {
-    /// Tells the oracles of a mirror which nodes run, and lets them look.
+    /// Passes this cluster's running nodes to the mirror's copy oracle, and polls the oracle. Does nothing in a
+    /// run without a mirror.
     pub(in crate::whole::cluster) fn look_at_mirror(&self) {
         let Some((side, migration)) = &self.migration else { return };
         let running = self.machines.iter().filter_map(|it| Some((it.node()?.clone(), it.disk().clone())));
@@ -230,14 +243,15 @@ impl Cluster {
         migration.share_complaints();
     }
 
-    /// All partitions of the mirror's topics.
+    /// Returns all partitions of the mirrored topics that exist in this cluster.
     pub(super) fn places(&self) -> Vec<Place> {
         let image = self.newest_image().unwrap_or_default();
         let count = |name| image.topic(name).map_or(0, |topic| topic.partition_count());
         TOPICS.into_iter().flat_map(|name| (0..count(name)).map(move |index| (name, index))).collect()
     }
 
-    /// The replica that leads by the newest metadata, with the place of its machine.
+    /// Returns the machine index and the replica of the partition's leader according to the newest metadata.
+    /// `None` if there is no running leader.
     pub(super) fn leader_of(&self, (topic, index): Place) -> Option<(usize, Arc<Partition>)> {
         let image = self.newest_image()?;
         let id = TopicPartition { topic_id: image.topic(topic)?.id, partition: PartitionIndex(index) };
@@ -245,13 +259,13 @@ impl Cluster {
         Some((at, self.machines[at].node()?.partition_table().get(id)?))
     }
 
-    /// The log of a partition's leader.
+    /// Dumps the log of a partition's leader.
     pub(super) fn leaders_log(&self, place: Place) -> Result<LogDump, String> {
         let (at, partition) = self.leader_of(place).ok_or_else(|| format!("{place:?} has no leader"))?;
         LogReader::default().dump(&partition, self.machines[at].disk())
     }
 
-    /// The logs of all replicas of a partition that has one on each node.
+    /// Dumps the logs of all replicas of a partition. Returns an error unless every node hosts a replica.
     pub(super) fn replicas_of(&self, place: Place) -> Result<Vec<ReplicaLog>, String> {
         let (_, led) = self.leader_of(place).ok_or_else(|| format!("{place:?} has no leader"))?;
         let mut replicas = Vec::new();
@@ -269,7 +283,8 @@ impl Cluster {
 mod tests {
     use super::*;
 
-    /// A leader whose batches all replicas have. The last one is of `batch_epoch`.
+    /// Checks the position of a leader in `epoch` whose log is fully replicated up to `end`, and whose last
+    /// batch has `batch_epoch`.
     fn lead(copy: &mut Replicated, epoch: i32, end: i64, batch_epoch: i32) -> Result<(), String> {
         let position = CopyPosition {
             local_start: Offset::ZERO,
@@ -291,11 +306,11 @@ mod tests {
         let mut copy = Replicated::nothing();
         assert_eq!(lead(&mut copy, 1, 30, 1), Ok(()));
         copy.cuts.insert(LeaderEpoch(2), Offset(10));
-        assert!(lead(&mut copy, 1, 10, 1).is_err(), "it is cut before the ordered epoch");
+        assert!(lead(&mut copy, 1, 10, 1).is_err(), "truncated before the requested epoch");
         assert_eq!(lead(&mut copy, 2, 30, 1), Ok(()));
-        assert!(lead(&mut copy, 2, 9, 1).is_err(), "it is cut too far");
+        assert!(lead(&mut copy, 2, 9, 1).is_err(), "truncated too far");
         assert_eq!(lead(&mut copy, 2, 10, 1), Ok(()));
         assert_eq!(lead(&mut copy, 2, 20, 2), Ok(()));
-        assert!(lead(&mut copy, 3, 10, 1).is_err(), "it is cut again");
+        assert!(lead(&mut copy, 3, 10, 1).is_err(), "truncated a second time");
     }
 }

@@ -1,4 +1,4 @@
-//! Idempotent and transactional producers, for either cluster.
+//! The idempotent and transactional producers of a mirror run, which write to either cluster.
 
 use super::ledger::{Migration, Place, Side, Stage};
 use super::{LOOSE, ORDERS, PLACES, Pair, RENEWED, RETAINED, TOPICS};
@@ -13,15 +13,17 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ApiKey, ErrorCode, messages as wire};
 use std::sync::Arc;
 
-/// The keys of our producers begin with this. Each is used once, so that compaction removes none of their records.
+/// The prefix of the keys that producers write directly to the target. Each such key is used once, so that
+/// compaction removes none of these records.
 pub(super) const OWN_KEY: &str = "own-";
 
-/// After so many failures of one batch, a producer begins anew.
+/// The number of failed attempts to send one batch after which a producer starts a new session.
 const FAILURES_MAX: u32 = 8;
 
-/// A record that was acknowledged.
+/// The partition, offset and value of a record that a broker has acknowledged.
 type Written = (Place, i64, Bytes);
 
+/// An idempotent or transactional producer that writes to one cluster until the run reaches the stage `until`.
 struct Writer {
     client: Client,
     migration: Arc<Migration>,
@@ -33,7 +35,8 @@ struct Writer {
 }
 
 impl Pair {
-    /// Starts two producers of each kind. Both clusters have the same transactional ids.
+    /// Starts two idempotent and two transactional producers for the cluster `side`. Both clusters use the same
+    /// transactional ids.
     pub(super) fn start_writers(&mut self, side: Side, until: Stage) {
         for (name, transacts) in [("i1", false), ("i2", false), ("t1", true), ("t2", true)] {
             let writer = Writer {
@@ -52,10 +55,11 @@ impl Pair {
 
 impl Writer {
     async fn run(mut self) {
-        // In this version each transaction has its own epoch, and adds its partitions by writing to them (KIP-890).
+        // With EndTxn v5, each transaction has its own producer epoch, and adds partitions implicitly by
+        // writing to them (KIP-890).
         self.client.speak(ApiKey::EndTxn, 5, i16::MAX);
         while self.goes_on() {
-            // After any error the producer begins anew, which aborts its open transaction.
+            // After any error the producer starts a new session, which aborts its open transaction.
             let _ = self.session().await;
             self.client.pause().await;
         }
@@ -69,7 +73,8 @@ impl Writer {
         self.topics.clear();
         self.sequences.clear();
         let mut producer = self.init().await?;
-        // Short sessions leave many producers with low sequences in the logs, for new ones to collide with.
+        // Short sessions leave many producer ids with low sequence numbers in the logs, with which new
+        // producers can collide.
         for _ in 0..*self.client.rng.pick(&[4, 15, 60]) {
             if self.transactional_id.is_some() {
                 producer = self.transact(producer).await?;
@@ -95,12 +100,13 @@ impl Writer {
         Some(Producer { id: ProducerId(answer.producer_id), epoch: ProducerEpoch(answer.producer_epoch) })
     }
 
-    /// Writes one transaction, and returns the epoch of the next one.
+    /// Writes one transaction and commits or aborts it. Returns the producer id and epoch for the next
+    /// transaction.
     async fn transact(&mut self, producer: Producer) -> Option<Producer> {
         self.sequences.clear();
         let mut written = Vec::new();
         for _ in 0..self.client.rng.within(1, 4) {
-            // The other topics could lose a marker at the source, and their transaction would stay open there.
+            // The other topics could lose a marker at the source, which would leave the transaction open there.
             written.extend(self.write(producer, &[ORDERS, PLACES, RETAINED]).await?);
             self.client.rest(10, 150).await;
         }
@@ -119,7 +125,7 @@ impl Writer {
             committed,
         };
         let answer = self.client.ask(To::Transaction(&id), &request).await?;
-        self.client.note(format_args!("{producer:?} ends, committed {committed}: {}", answer.error_code));
+        self.client.note(format_args!("{producer:?} ends its transaction, committed {committed}: {}", answer.error_code));
         self.client.succeeded(answer.error_code)?;
         if committed {
             self.acknowledged(written);
@@ -148,7 +154,8 @@ impl Writer {
         }
     }
 
-    /// Writes one batch to one of these topics.
+    /// Writes one batch to a random partition of one of the topics in `names`, and returns the acknowledged
+    /// records.
     async fn write(&mut self, producer: Producer, names: &[&'static str]) -> Option<Vec<Written>> {
         let name = *self.client.rng.pick(names);
         if !self.topics.contains_key(name) {
@@ -170,7 +177,7 @@ impl Writer {
 
         let batch = builder.build().bytes().clone();
         let base_offset = self.send(&topic, place, batch, sequence == 0).await?;
-        self.client.note(format_args!("{producer:?} has {count} records at {base_offset} of {place:?}"));
+        self.client.note(format_args!("{producer:?} wrote {count} records at {base_offset} of {place:?}"));
         Some((base_offset..).zip(values).map(|(offset, value)| (place, offset, value)).collect())
     }
 
@@ -182,7 +189,8 @@ impl Writer {
         if self.transactional_id.is_some() {
             ledger.uncommitted.insert(value.clone());
         }
-        // The source's keys come and go, so that a tombstone is often the last record of its key.
+        // Keys at the source come from a sliding window, so that a tombstone is often the last record of its
+        // key.
         let key = match self.side {
             Side::Source => format!("key-{}", number / 100 + self.client.rng.below(4)),
             Side::Ours => format!("{OWN_KEY}{number}"),
@@ -192,7 +200,8 @@ impl Writer {
         value
     }
 
-    /// Sends a batch until it is acknowledged, and returns its offset.
+    /// Retries a batch until it is acknowledged, and returns its base offset. Returns `None` after a fatal
+    /// error, too many failures, or the producer's last stage.
     async fn send(&mut self, topic: &TopicInfo, place: Place, batch: Bytes, is_first: bool) -> Option<i64> {
         let partition_data = vec![wire::PartitionProduceData { index: place.1, records: Some(batch) }];
         let topic_data =
@@ -208,12 +217,13 @@ impl Writer {
             let answer = answer.responses.pop()?.partition_responses.pop()?;
             match answer.error_code {
                 ErrorCode::None => return Some(answer.base_offset),
-                // The topic is still a mirror. The producer keeps its id, and is the first to write afterwards.
+                // The topic is still a mirror. The producer retains its id, so that it is among the first to
+                // write after the promotion.
                 ErrorCode::PolicyViolation | ErrorCode::NotEnoughReplicas => self.client.rest(20, 200).await,
                 code @ (ErrorCode::OutOfOrderSequenceNumber | ErrorCode::InvalidProducerEpoch) => {
                     if is_first && self.transactional_id.is_none() {
                         let what =
-                            format_args!("{place:?} answers the first batch of a new producer with {code}");
+                            format_args!("{place:?} rejects the first batch of a new producer with {code}");
                         self.migration.complain("O80", what);
                     }
                     return None;
