@@ -1,4 +1,5 @@
-//! Batches as clients send them: what is taken, what is refused and with which words.
+//! Tests the validation of record batches from clients (which are accepted, which are rejected, and with which
+//! errors), and the stamping and building of batches.
 
 use bytes::Bytes;
 use highwater_core::batch::{
@@ -26,7 +27,7 @@ fn batch_of(codec: Codec, values: &[&str]) -> ValidBatch {
     builder.build()
 }
 
-/// The batch's bytes with some changed and the CRC made right again.
+/// Returns a copy of the batch's bytes with `change` applied and the CRC recomputed.
 fn altered(batch: &ValidBatch, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut bytes = batch.bytes().to_vec();
     change(&mut bytes);
@@ -37,7 +38,8 @@ fn altered(batch: &ValidBatch, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     bytes.into()
 }
 
-/// A batch whose records section is `section`, as a client that lies would send it.
+/// Returns a batch with a valid CRC whose records section is `section` and whose header declares `codec` and
+/// `count` records, whether or not they match, as a malicious client could send it.
 fn with_records(codec: Codec, count: i32, section: &[u8]) -> Bytes {
     altered(&batch_of(Codec::None, &["x"]), |bytes| {
         bytes.truncate(HEADER_BYTES);
@@ -51,7 +53,7 @@ fn with_records(codec: Codec, count: i32, section: &[u8]) -> Bytes {
 }
 
 fn refusal(bytes: Bytes, rules: &Rules) -> BatchError {
-    validate(bytes, rules).expect_err("the batch must be refused")
+    validate(bytes, rules).expect_err("the batch must be rejected")
 }
 
 fn all(bytes: &Bytes) -> Vec<Record> {
@@ -83,7 +85,7 @@ fn a_request_holds_exactly_one_whole_batch_of_todays_format() {
     let good = batch_of(Codec::None, &["a", "b"]);
     let bytes = good.bytes();
     for cut in [0, 1, 16, 60, 61, bytes.len() - 1] {
-        assert_eq!(refusal(bytes.slice(..cut), &rules()), BatchError::Missing, "cut at {cut}");
+        assert_eq!(refusal(bytes.slice(..cut), &rules()), BatchError::Missing, "truncated at {cut}");
     }
     let twice = Bytes::from([&bytes[..], bytes].concat());
     assert_eq!(refusal(twice, &rules()), BatchError::Several);
@@ -168,7 +170,7 @@ fn lying_record_lengths_are_refused_without_allocating() {
     }
     assert!(
         validate(with_records(Codec::None, 1, &[12, 0, 0, 0, 1, 1, 0]), &rules()).is_ok(),
-        "the honest one"
+        "the well-formed record is accepted"
     );
 }
 
@@ -182,7 +184,7 @@ fn garbage_is_no_codecs_output() {
 
 #[test]
 fn a_bomb_goes_off_in_a_small_window() {
-    // one record with 64 MiB of zeroes, in a few KiB
+    // One record with 64 MiB of zeroes, which compresses to a few KiB.
     let size = 64 << 20;
     let mut section = Vec::new();
     let varint = |out: &mut Vec<u8>, value: u64| {
@@ -204,9 +206,9 @@ fn a_bomb_goes_off_in_a_small_window() {
     let tight = Rules { decompressed_bytes_max: 1 << 20, ..rules() };
     let error = refusal(bytes.clone(), &tight);
     assert_eq!(error, BatchError::Records { index: 0, fault: "a record is longer than its batch" });
-    assert!(validate(bytes, &rules()).is_ok(), "within the limit it is an odd batch, but a batch");
+    assert!(validate(bytes, &rules()).is_ok(), "within the limit the batch is unusual but valid");
 
-    // many small records beyond the limit: the stream is cut while it runs
+    // Many small records that together exceed the limit: decompression stops in mid-stream.
     let record = [12, 0, 0, 0, 1, 1, 0];
     let many = zstd::encode_all(&record.repeat(300_000)[..], 1).unwrap();
     let error = refusal(with_records(Codec::Zstd, 300_000, &many), &tight);
@@ -227,7 +229,7 @@ fn size_limits_are_the_topics() {
     assert!(validate(bytes.clone(), &exact).is_ok());
     let small = Rules { batch_bytes_max: bytes.len() - 1, ..rules() };
     assert_eq!(refusal(bytes.clone(), &small).code(), ErrorCode::MessageTooLarge);
-    // All but the header may have been dropped on the way in: that is enough to tell why.
+    // Everything but the header may have been discarded on receipt. The header alone yields the same error.
     assert_eq!(refusal(bytes.slice(..HEADER_BYTES), &small), refusal(bytes.clone(), &small));
     let segment = Rules { segment_bytes_max: bytes.len() - 1, ..rules() };
     assert_eq!(refusal(bytes, &segment).code(), ErrorCode::RecordListTooLarge);
@@ -251,7 +253,8 @@ fn compacted_topics_want_keys_and_say_which_record_has_none() {
     );
 }
 
-/// As Kafka 4.3 answers: a producer that may send the batch again in time is told so, whatever else is wrong.
+/// As in Kafka 4.3, the error is `INVALID_TIMESTAMP` if any record fails the timestamp check, even if other
+/// records have other errors. That code tells the producer that it may be able to resend the batch later.
 #[test]
 fn a_wrong_timestamp_decides_the_code_wherever_it_is() {
     let mut builder = Builder::new(Codec::None);
@@ -263,10 +266,11 @@ fn a_wrong_timestamp_decides_the_code_wherever_it_is() {
     let mut builder = Builder::new(Codec::None);
     builder.push(Timestamp(NOW.0 + 1_000_000_000), None, None, &[]);
     let error = refusal(builder.build().bytes().clone(), &compacted);
-    assert_eq!(error.code(), ErrorCode::InvalidRecord, "of a record without a key nothing else is looked at");
+    assert_eq!(error.code(), ErrorCode::InvalidRecord, "a record without a key is not checked further");
 }
 
-/// Java reads none of these, and would stop at them for ever.
+/// The Java consumer cannot read truncated LZ4 frames or frames with linked blocks, and would be stuck at such
+/// a batch forever.
 #[test]
 fn lz4_frames_that_are_not_whole_or_of_linked_blocks_are_refused() {
     use std::io::Write;
@@ -308,20 +312,20 @@ fn timestamps_stay_within_the_topics_limits() {
         assert_eq!(
             refusal(claims.clone(), &append).code(),
             ErrorCode::InvalidTimestamp,
-            "that is the broker's to say"
+            "only the broker may set LogAppendTime"
         );
         if let Ok(taken) = validate(claims, &rules) {
             assert_eq!(
                 taken.header().attributes.timestamp_type(),
                 TimestampType::CreateTime,
-                "and here it is not so"
+                "a CreateTime topic clears the producer's flag"
             );
         }
         assert!(validate(bytes, &append).is_ok(), "with LogAppendTime the producer's time does not matter");
     }
     let mut untimed = Builder::new(Codec::None);
     untimed.push(Timestamp::NONE, None, None, &[]);
-    assert!(validate(untimed.build().bytes().clone(), &rules).is_ok(), "no timestamp is no wrong timestamp");
+    assert!(validate(untimed.build().bytes().clone(), &rules).is_ok(), "a missing timestamp is valid");
 }
 
 #[test]
@@ -383,7 +387,7 @@ fn the_topics_codec_overrides_the_producers() {
                 assert!(crc_holds(taken.bytes()));
                 assert_eq!(all(taken.bytes()), all(sent.bytes()), "{from:?} to {to:?}");
                 let kept = taken.bytes().as_ptr() == sent.bytes().as_ptr();
-                assert_eq!(kept, from == to.codec, "what is in the right codec is kept as it is");
+                assert_eq!(kept, from == to.codec, "a batch that already has the topic's codec is not rewritten");
             }
         }
     }
@@ -426,7 +430,8 @@ fn a_cleaned_batch_keeps_offsets_ids_and_end() {
     assert_eq!((header.record_count, header.leader_epoch), (2, LeaderEpoch(6)));
 }
 
-/// Readers take a codec at its word, and cannot decompress nothing.
+/// An empty batch must not declare a codec, because readers would try to decompress its empty records section
+/// and fail.
 #[test]
 fn a_batch_that_is_kept_for_its_numbers_has_no_codec_and_its_time() {
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
@@ -448,7 +453,8 @@ fn a_batch_that_is_kept_for_its_numbers_has_no_codec_and_its_time() {
             );
             assert_eq!((header.producer_id, header.last_sequence()), (ProducerId(7), Sequence(8)));
             assert!(all(emptied.bytes()).is_empty());
-            // What was emptied by a release that left the codec is emptied again.
+            // An earlier release left the codec set on emptied batches. Rebuilding such a batch clears the
+            // codec.
             let mut sealed = BatchHeader { attributes: original.attributes, ..*header };
             sealed.seal(&[]);
             assert!(all(&Bytes::copy_from_slice(&sealed.encode())).is_empty());
@@ -461,6 +467,7 @@ fn nullable_bytes(len_max: usize) -> impl Strategy<Value = Option<Vec<u8>>> {
     proptest::option::of(proptest::collection::vec(any::<u8>(), 0..len_max))
 }
 
+/// The inputs for one generated record: timestamp delta, key, value and headers.
 type Parts = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
 fn parts() -> impl Strategy<Value = Vec<Parts>> {
@@ -485,7 +492,7 @@ fn built(codec: Codec, parts: &[Parts]) -> ValidBatch {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// What the builder writes is valid, kept as it is and reads back as it was pushed.
+    /// Any batch from the builder passes validation unchanged, and its records read back as they were pushed.
     #[test]
     fn what_is_built_is_valid(parts in parts(), codec in 0..5usize) {
         let sent = built(CODECS[codec], &parts);
@@ -503,7 +510,8 @@ proptest! {
         }
     }
 
-    /// Bytes altered under a right CRC never panic; if they are taken, all of their records can be read.
+    /// Validation never panics on mutated bytes with a valid CRC. If it accepts the batch, every record is
+    /// readable.
     #[test]
     fn altered_bytes_are_refused_or_read_in_full(
         parts in parts(), codec in 0..5usize,
@@ -520,11 +528,11 @@ proptest! {
             prop_assert_eq!(records(taken.bytes()).unwrap().filter(Result::is_ok).count(), taken.header().record_count as usize);
         }
         let next = batch_of(CODECS[codec], &["after"]);
-        prop_assert!(validate_with(&mut scratch, next.bytes().clone(), &rules()).is_ok(), "the scratch is clean");
+        prop_assert!(validate_with(&mut scratch, next.bytes().clone(), &rules()).is_ok(), "the scratch buffer is reusable");
     }
 }
 
-/// Batches that Apache Kafka's Java client wrote, one per codec.
+/// Returns the golden batches written by Apache Kafka's Java client, one per codec.
 fn java_batches() -> Vec<(Codec, Bytes)> {
     let lines = include_str!("golden/java_batches.txt").lines().filter(|line| !line.starts_with('#'));
     let batches = lines.map(|line| {
@@ -546,7 +554,7 @@ fn batches_of_the_java_client_are_taken_and_read() {
     for (codec, bytes) in &batches {
         let taken = validate(bytes.clone(), &rules()).unwrap();
         let header = taken.header();
-        assert_eq!(taken.bytes().as_ptr(), bytes.as_ptr(), "{codec:?}: kept as sent");
+        assert_eq!(taken.bytes().as_ptr(), bytes.as_ptr(), "{codec:?}: not copied");
         assert_eq!(header.attributes.codec(), Ok(*codec));
         assert_eq!((header.producer_id, header.producer_epoch), (ProducerId(4711), ProducerEpoch(2)));
         assert_eq!((header.base_sequence, header.last_sequence()), (Sequence(9), Sequence(11)));

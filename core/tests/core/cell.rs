@@ -1,4 +1,4 @@
-//! A partition's cell over a log that owes outcomes, and fails.
+//! Tests a partition's cell with a fake log whose appends can complete asynchronously or fail.
 
 use highwater_core::batch::{Builder, Codec, StampedBatch, ValidBatch};
 use highwater_core::cell::{Cell, Deliveries, Delivery, Log, LogResult};
@@ -11,12 +11,13 @@ use highwater_core::time::{Instant, Now, Timestamp};
 
 const NOW: Now = Now { mono: Instant::ZERO, wall: Timestamp(1) };
 
-/// What a log does with its next appends.
+/// An in-memory log that tracks only its end offset. Tests set its fields to control how the next appends
+/// behave.
 #[derive(Default)]
 struct Fake {
     end: i64,
     appends: usize,
-    /// How many batches one write takes beside the first.
+    /// The maximum number of batches that one append accepts in addition to the first.
     takes_more: usize,
     is_slow: bool,
     is_broken: bool,
@@ -28,7 +29,7 @@ impl Log for Fake {
         if self.is_broken {
             return (1, LogResult::Failed);
         }
-        assert_eq!(batches[0].header.base_offset.0, self.end, "batches come in order, and once");
+        assert_eq!(batches[0].header.base_offset.0, self.end, "batches must arrive in order, exactly once");
         let taken = batches.len().min(1 + self.takes_more);
         self.end = batches[taken - 1].header.next_offset().0;
         (taken, if self.is_slow { LogResult::Owed } else { LogResult::Done(Offset(self.end)) })
@@ -41,11 +42,11 @@ impl Log for Fake {
         _: bool,
         _: CutReason,
     ) -> LogResult<(Offset, Option<Producers>)> {
-        unreachable!("a leader cuts nothing")
+        unreachable!("a leader never truncates")
     }
 
     fn start_over(&mut self, _: Now, _: Offset, _: CutReason) -> LogResult<()> {
-        unreachable!("a leader cuts nothing")
+        unreachable!("a leader never truncates")
     }
 
     fn advance_start(&mut self, _: Now, _: Offset, _: bool) -> LogResult<bool> {
@@ -55,7 +56,8 @@ impl Log for Fake {
     fn flush(&mut self) {}
 }
 
-/// The cell of a partition that has no other replica, with those who wait by their number.
+/// A test host for the cell of a single-replica partition, with its fake log. Waiters are identified by a
+/// `u32`.
 struct Host {
     cell: Cell<u32, ()>,
     log: Fake,
@@ -78,7 +80,8 @@ impl Host {
         host
     }
 
-    /// Who is answered, and with what offset; whether the log's failure is told.
+    /// Runs the cell. Returns each completed produce request as its waiter and base offset (`None` on error),
+    /// and whether this run reported a log failure.
     fn run(&mut self) -> (Vec<(u32, Option<i64>)>, bool) {
         let mut deliveries = Deliveries::default();
         self.cell.run(NOW, &mut self.log, &mut deliveries);
@@ -112,7 +115,7 @@ fn everything_behind_an_outcome_that_the_log_owes_waits() {
     assert_eq!(host.produce(2), (vec![], false));
     host.log.is_slow = false;
     assert_eq!(host.produce(3), (vec![], false));
-    assert_eq!((host.log.appends, host.cell.waiting(|_| false)), (2, (2, 0)), "the third is not begun");
+    assert_eq!((host.log.appends, host.cell.waiting(|_| false)), (2, (2, 0)), "the third append has not started");
     host.cell.appended(NOW, LogResult::Done(Offset(2)));
     assert_eq!(host.run(), (vec![(2, Some(1)), (3, Some(2))], false));
     assert_eq!(host.log.appends, 3);
@@ -136,7 +139,7 @@ fn a_failed_log_is_told_of_once_and_serves_nobody() {
     assert_eq!(host.produce(1), (vec![(1, None)], true));
     assert!(host.cell.has_failed());
     assert_eq!(host.produce(2), (vec![(2, None)], false));
-    assert_eq!(host.log.appends, 1, "nothing is written behind what failed");
+    assert_eq!(host.log.appends, 1, "nothing is written after a failed append");
 }
 
 #[test]
@@ -148,11 +151,12 @@ fn the_log_of_a_deleted_partition_is_left_alone() {
     host.cell.input(NOW, Input::Delete);
     host.cell.appended(NOW, LogResult::Done(Offset(1)));
     let (answered, _) = host.run();
-    assert_eq!(host.log.appends, 1, "its name may be another's");
-    assert_eq!(answered.iter().map(|(who, _)| *who).collect::<Vec<_>>(), [1, 2], "but all are answered");
+    assert_eq!(host.log.appends, 1, "a new partition may already use the same name");
+    assert_eq!(answered.iter().map(|(who, _)| *who).collect::<Vec<_>>(), [1, 2], "every request still gets a reply");
 }
 
-/// Each change makes the fetcher name the partition to its leader again.
+/// Each update makes the fetcher resend the partition in its fetch request, so the cell must not report an
+/// unchanged position.
 #[test]
 fn a_follower_tells_its_fetcher_where_it_stands_only_when_that_has_changed() {
     let mut host = Host::new();

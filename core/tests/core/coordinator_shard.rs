@@ -1,4 +1,5 @@
-//! The shard without any group: a coordinator that keeps one number, and the log it must agree with.
+//! Tests `CoordinatorShard` independently of groups, with a trivial coordinator whose only state is a sum that
+//! must match the log.
 
 use bytes::Bytes;
 use highwater_core::coordinator::{
@@ -13,7 +14,8 @@ use highwater_protocol::ErrorCode;
 use std::convert::Infallible;
 use std::time::Duration;
 
-/// Adds up what it is told; zero asks for the sum without adding.
+/// A coordinator that adds the numbers of each request to a durable sum and replies with the sum. Zero appends
+/// no record, so a request of `[0]` only reads.
 #[derive(Debug)]
 struct Adder;
 
@@ -77,6 +79,7 @@ impl Coordinator for Adder {
 
 const EPOCH: LeaderEpoch = LeaderEpoch(4);
 
+/// A coordinator shard under test, with a manual clock.
 struct Shard {
     shard: CoordinatorShard<Adder>,
     now_ms: u64,
@@ -88,7 +91,7 @@ impl Shard {
         Self { shard: CoordinatorShard::new(Adder, config), now_ms: 0 }
     }
 
-    /// A shard that has loaded this log.
+    /// Returns an active shard that has loaded `log`, with all of its records committed.
     fn loaded(append_bytes_max: usize, log: Vec<Record>) -> Self {
         let mut shard = Self::new(append_bytes_max);
         let end = Offset(i64::try_from(log.len()).expect("few"));
@@ -105,6 +108,7 @@ impl Shard {
         Now { mono, wall: Timestamp(0) }
     }
 
+    /// Passes `input` to the shard and returns the resulting effects as text.
     fn tell(&mut self, input: Input<Adder>) -> Vec<String> {
         let mut out = Outbox::new();
         self.shard.handle(self.now(), input, &mut out);
@@ -128,7 +132,7 @@ impl Shard {
 fn told(out: &mut Outbox<Effect<Adder>>) -> Vec<String> {
     let line = |effect: Effect<Adder>| match effect {
         Effect::Load { load } => format!("load {}", load.0),
-        Effect::Markers(..) => panic!("it coordinates no transactions"),
+        Effect::Markers(..) => panic!("this coordinator has no transactions"),
         Effect::Append { id, epoch, records } => {
             assert_eq!(epoch, EPOCH);
             format!("append {}: {} records", id.0, records.len())
@@ -148,7 +152,7 @@ fn decisions_build_on_decisions_and_answers_wait_for_the_high_watermark() {
     let mut shard = Shard::loaded(1000, vec![add(10)]);
     assert_eq!(shard.ask(1, &[0]), ["1 <- 10"]);
     assert_eq!(shard.ask(2, &[1]), ["append 2: 1 records"]);
-    assert_eq!(shard.ask(3, &[0]), NOTHING, "reads what 2 decided, so it waits as 2 does");
+    assert_eq!(shard.ask(3, &[0]), NOTHING, "request 3 reads the write of request 2, so it waits for the same commit");
     assert_eq!(shard.tell(Input::Appended { id: AppendId(2), end: Offset(2) }), NOTHING);
     assert_eq!(shard.tell(Input::HighWatermark(Offset(1))), NOTHING);
     assert_eq!(shard.tell(Input::HighWatermark(Offset(2))), ["2 <- 11", "3 <- 11"]);
@@ -161,7 +165,7 @@ fn one_append_is_in_flight_and_the_next_takes_all_that_piled_up() {
     for token in 2..=5 {
         assert_eq!(shard.ask(token, &[1]), NOTHING);
     }
-    // a header of 61 bytes and 19 for each record: three fit
+    // The header needs 61 bytes and each record 19, so three records fit.
     let appended = shard.tell(Input::Appended { id: AppendId(2), end: Offset(1) });
     assert_eq!(appended, ["append 5: 3 records"]);
     assert_eq!(shard.tell(Input::Appended { id: AppendId(5), end: Offset(4) }), ["append 6: 1 records"]);
@@ -188,7 +192,7 @@ pub(crate) fn after_a_failed_append_the_log_is_read_again() {
     let failed = shard.tell(Input::AppendFailed { id: AppendId(2), error: ErrorCode::NotEnoughReplicas });
     assert_eq!(failed, ["1 <- COORDINATOR_NOT_AVAILABLE", "2 <- COORDINATOR_NOT_AVAILABLE", "load 2"]);
     assert_eq!(shard.ask(3, &[0]), ["3 <- COORDINATOR_LOAD_IN_PROGRESS"]);
-    // records of the first load come late
+    // Records from the first load arrive late.
     shard.tell(load(1, vec![add(99)]));
     shard.tell(Input::LoadFinished { load: LoadId(1), end: Offset(1) });
     assert_eq!(shard.shard.phase(), Phase::Loading);
@@ -211,7 +215,7 @@ fn a_coordinator_ends_with_its_log_and_no_leadership_brings_it_back() {
             elr: Vec::new(),
         })
     };
-    // As every cell does it.
+    // Pass the replica's leader epoch to the shard after each input, as a cell does.
     let mut step = |shard: &mut Shard, input| {
         replica.handle(shard.now(), input, &mut Outbox::new());
         shard.tell(Input::Leads(replica.leader_epoch()))
@@ -221,7 +225,7 @@ fn a_coordinator_ends_with_its_log_and_no_leadership_brings_it_back() {
     assert_eq!(shard.ask(1, &[0]), ["1 <- 0"]);
     assert_eq!(step(&mut shard, replica::Input::FlushFailed), NOTHING);
     assert_eq!(shard.ask(2, &[0]), ["2 <- NOT_COORDINATOR"]);
-    // The controller does not know of the failure yet.
+    // The controller has not learned of the failure yet.
     assert_eq!(step(&mut shard, lead(2)), NOTHING);
     assert_eq!(shard.ask(3, &[0]), ["3 <- NOT_COORDINATOR"]);
     assert_eq!(shard.shard.leads_in(), None);
@@ -235,7 +239,7 @@ pub(crate) fn a_late_answer_to_an_append_of_another_epoch_means_nothing() {
     assert_eq!(shard.tell(Input::Leads(Some(EPOCH))), ["load 2"]);
     shard.tell(Input::LoadFinished { load: LoadId(2), end: Offset(0) });
     assert_eq!(shard.ask(2, &[5]), ["append 4: 1 records"]);
-    // GC-04: the old append did not fail this one, nor commit it
+    // GC-04: the result of the old append neither fails nor commits the new one.
     assert_eq!(
         shard.tell(Input::AppendFailed { id: AppendId(2), error: ErrorCode::UnknownServerError }),
         NOTHING
@@ -262,7 +266,7 @@ fn a_reply_waits_only_so_long() {
     shard.ask(1, &[1]);
     assert_eq!(shard.wait_ms(4_999), NOTHING);
     assert_eq!(shard.wait_ms(1), ["1 <- COORDINATOR_NOT_AVAILABLE"]);
-    // the record may be committed all the same
+    // The record can still be committed after the timeout.
     shard.tell(Input::Appended { id: AppendId(2), end: Offset(1) });
     shard.tell(Input::HighWatermark(Offset(1)));
     assert_eq!(shard.ask(2, &[0]), ["2 <- 1"]);
@@ -280,7 +284,7 @@ fn a_log_that_cannot_be_read_is_tried_again() {
     let told = shard.tell(load(2, vec![add(1), malformed]));
     assert_eq!(told, [r#"Malformed("not a number")"#]);
     assert_eq!(shard.wait_ms(1_000), ["load 3"]);
-    // a type of a newer release is passed over (KIP-915)
+    // A record type from a newer release is skipped (KIP-915).
     let newer = Record { key: Bytes::from_static(b"xx"), value: None };
     let told = shard.tell(load(3, vec![newer, add(1)]));
     assert_eq!(told, ["UnknownType(7)"]);

@@ -1,4 +1,4 @@
-//! Two kinds of coordinators that keep their records in one log.
+//! Tests two types of coordinator that store their records in the same log.
 
 use bytes::Bytes;
 use highwater_core::batch::{Builder, Codec, Marker};
@@ -17,7 +17,7 @@ use highwater_protocol::messages::{
 };
 use std::convert::Infallible;
 
-/// Keeps words, under a type that the group coordinator does not have.
+/// A test coordinator that stores words, using a record type that the group coordinator does not use.
 #[derive(Debug)]
 struct Words;
 
@@ -28,7 +28,8 @@ fn word(word: &str) -> Record {
 }
 
 impl Coordinator for Words {
-    /// Each word, with its producer while the transaction is open.
+    /// Maps the record key of each word to the id of its producer while its transaction is open, and to `None`
+    /// otherwise.
     type Durable = SortedMap<Bytes, Option<ProducerId>>;
     type Volatile = ();
     type Request = &'static str;
@@ -84,7 +85,8 @@ impl Coordinator for Words {
     fn assert_invariants(&self, (): &(), _: &Self::Durable) {}
 }
 
-/// A log with coordinators on it, which commits everything at once.
+/// A test host that runs the group coordinator and a `WordCoordinator` on one in-memory log, and commits every
+/// append immediately.
 struct Host {
     coordinators: Coordinators<Vec<String>>,
     log: Vec<Logged>,
@@ -126,7 +128,7 @@ impl Host {
                     };
                     self.coordinators.appended(NOW, append, Ok(produced));
                 }
-                Asked::Markers(..) | Asked::Send(_) => panic!("they coordinate no transactions"),
+                Asked::Markers(..) | Asked::Send(_) => panic!("these coordinators have no transactions"),
                 Asked::Answer(answer) => answer(&mut self.answers),
                 Asked::Event(_) => {}
                 Asked::ReplayFailed(error) => self.failures.push(error),
@@ -138,7 +140,7 @@ impl Host {
         self.coordinators.see_leadership(NOW, Some(LeaderEpoch(1)));
         self.run();
         let reading = self.coordinators.begin_reading().expect("a new leader reads its log");
-        assert_eq!(self.coordinators.begin_reading(), None, "one reading serves all");
+        assert_eq!(self.coordinators.begin_reading(), None, "all coordinators share one load");
         self.coordinators.load(NOW, reading, self.log.clone());
         self.coordinators.load_finished(NOW, reading, self.end());
         self.run();
@@ -180,7 +182,7 @@ fn each_kind_passes_over_the_records_of_the_other() {
 
     let mut next = Host::new(host.log);
     next.lead();
-    next.coordinators.compare_with_log(&next.log).expect("both hold what the log says");
+    next.coordinators.compare_with_log(&next.log).expect("the state of both coordinators matches the log");
     next.coordinators.assert_invariants(Some(LeaderEpoch(1)));
     assert_eq!(next.failures, []);
     let groups = next.coordinators.get::<GroupCoordinator>().and_then(|shard| shard.durable());
@@ -197,7 +199,7 @@ fn a_record_that_is_nobodys_is_told_once() {
     host.lead();
     assert_eq!(host.failures, [ReplayError::UnknownType(99)]);
     host.say("a");
-    assert_eq!(host.answers, ["Ok(1)"], "it keeps nobody from starting");
+    assert_eq!(host.answers, ["Ok(1)"], "the unknown record does not prevent any coordinator from starting");
 }
 
 #[test]
@@ -213,11 +215,11 @@ fn a_coordinator_hears_whose_records_are_committed_and_whose_are_aborted() {
         (of(2).transactional().control(), Bytes::from_static(&[0, 0, 0, 1])),
     ] {
         builder.push(NOW.wall, Some(&key), Some(&[0; 6]), &[]);
-        log.extend(records_of(builder.build().bytes(), Offset::ZERO).expect("a whole batch").0);
+        log.extend(records_of(builder.build().bytes(), Offset::ZERO).expect("a complete batch").0);
     }
     let mut host = Host::new(log);
     host.lead();
-    assert_eq!(host.failures, [], "the groups do not take a marker's key for one of theirs");
+    assert_eq!(host.failures, [], "the group coordinator does not mistake a marker's key for a group record");
     let left = [("committed", None), ("open", Some(ProducerId(3))), ("plain", None)];
     let left = SortedMap::from(left.map(|(text, open)| (word(text).key, open)));
     assert_eq!(host.coordinators.get::<Words>().and_then(|shard| shard.durable()), Some(&left));

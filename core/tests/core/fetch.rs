@@ -1,4 +1,5 @@
-//! A consumer with a fetch session gets everything, whatever is lost, cut off or left unwatched on the way.
+//! Property test: a consumer with a fetch session eventually receives every record, even if responses are lost
+//! or truncated, or a fetch registers no watch.
 
 use highwater_core::fetch::{
     Answer, Begun, Budget, FetchPartition, SessionId, SessionRequest, Sessions, SessionsLimits, TopicKey,
@@ -13,9 +14,11 @@ const PARTITIONS: usize = 5;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A record arrives.
+    /// Appends one record to the partition with this index.
     Append(usize),
-    /// The consumer fetches, with room for so many records of one byte.
+    /// The consumer sends a fetch. Each record counts as one byte, so `bytes_max` also limits the number of
+    /// records. If `should_watch`, the broker registers watches; if `is_response_lost`, the consumer never gets
+    /// the response.
     Fetch { room: i32, waits: bool, is_answer_lost: bool },
 }
 
@@ -28,11 +31,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
+/// A broker's fetch session cache with a model of its partitions and of one consumer.
 struct World {
     sessions: Sessions,
     ends: [i64; PARTITIONS],
     watches: [Watches; PARTITIONS],
-    /// What the consumer has, and what it last told the broker.
+    /// The consumer's next offset to fetch in each partition. `sent_positions` holds the offsets that it last
+    /// sent to the broker.
     positions: [i64; PARTITIONS],
     told: [i64; PARTITIONS],
     session: Option<(SessionId, i32)>,
@@ -56,7 +61,7 @@ impl World {
         let mut woken = Vec::new();
         self.watches[partition].advance(end, end, |token| woken.push(token));
         if let Some((id, _)) = self.session {
-            // the token of this test is the slot
+            // This test uses the slot number as the watch token.
             woken
                 .iter()
                 .for_each(|token| self.sessions.wake(id, highwater_core::fetch::Slot(token.0 as u32)));
@@ -80,13 +85,13 @@ impl World {
             .collect()
     }
 
-    /// How many partitions were read.
+    /// Runs one fetch and returns the number of partitions that the broker read.
     fn fetch(&mut self, room: i32, waits: bool, is_answer_lost: bool) -> usize {
         let wanted = self.wanted();
         let (session_id, epoch) = self.session.map_or((0, 0), |(id, epoch)| (id.0, epoch));
         let request = SessionRequest { session_id, epoch, uses_topic_ids: false };
         let begun = self.sessions.begin(Instant::ZERO, request, wanted, &[], &mut Vec::new()).unwrap();
-        let Begun::Session { id, epoch, .. } = begun else { panic!("there is room for a session") };
+        let Begun::Session { id, epoch, .. } = begun else { panic!("the cache has capacity for a session") };
         self.session = Some((id, epoch));
         let set = self.sessions.set(id, epoch).unwrap();
         let work = set.take_dirty();
@@ -135,7 +140,8 @@ proptest! {
                 }
             }
         }
-        // one record per fetch: fairness alone decides that all arrive in so many fetches
+        // Each fetch returns one record, so this number of fetches delivers all records only if the session is
+        // fair to its partitions.
         let left: i64 = (0..PARTITIONS).map(|p| world.ends[p] - world.positions[p]).sum();
         for _ in 0..left + 2 {
             world.fetch(1, true, false);
@@ -143,7 +149,7 @@ proptest! {
         prop_assert_eq!(world.positions, world.ends);
         prop_assert_eq!(world.fetch(100, true, false), 0, "an idle session reads nothing");
         world.append(3);
-        prop_assert_eq!(world.fetch(100, true, false), 1, "news are read alone");
+        prop_assert_eq!(world.fetch(100, true, false), 1, "only the partition with a new record is read");
         prop_assert_eq!(world.positions, world.ends);
     }
 }

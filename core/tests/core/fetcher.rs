@@ -1,4 +1,4 @@
-//! Stories of one fetcher: what it sends, and when it gives a session up.
+//! Scenario tests of one replica fetcher: which fetches it sends, and when it abandons a session.
 
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -10,22 +10,24 @@ use highwater_core::replica::{
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
-/// What happens to it.
+/// One event that a scenario applies to the fetcher.
 enum Step {
-    /// Another partition is followed.
+    /// The broker starts following the partition with this index.
     Follow(i32),
-    /// A reply comes, with nothing.
+    /// The leader replies to the fetch with this sequence number, with no partitions.
     Nothing(u64),
-    /// A reply comes, and refuses a partition.
+    /// The leader replies to the fetch with this sequence number (first field) with an error for this partition
+    /// (second field).
     Refused(u64, i32),
-    /// The leader does not know the session.
+    /// The leader replies to the fetch with this sequence number that the session is unknown.
     Unknown(u64),
-    /// So many milliseconds pass.
+    /// The clock advances by this number of milliseconds.
     Pass(u64),
 }
 
 use Step::{Follow, Nothing, Pass, Refused, Unknown};
 
+/// A replica fetcher under test, with a manual clock.
 struct Story {
     fetcher: Fetcher,
     now: Now,
@@ -98,10 +100,12 @@ fn refusal(index: i32) -> PartitionAnswer {
     }
 }
 
-/// Sessions of registrations before the one of these stories.
+/// The base of the session ids under broker epoch 1, which the scenarios use. Lower ids belong to earlier
+/// broker epochs.
 const SESSIONS_BEFORE: u64 = 1 << 20;
 
-/// `session/sequence +named -forgotten`
+/// Formats a fetch as `session/sequence +changed -forgotten`, with the session id relative to
+/// `SESSION_ID_BASE`. Formats other effects with `Debug`.
 fn sent(effect: &FetcherEffect) -> String {
     let FetcherEffect::Send(ReplicaFetch { session, sequence, changed, forgotten, .. }) = effect else {
         return format!("{effect:?}");
@@ -112,6 +116,7 @@ fn sent(effect: &FetcherEffect) -> String {
     format!("{session}/{sequence}{}", named.chain(gone).collect::<String>())
 }
 
+/// Applies each event to a new fetcher, and asserts that the formatted effects equal the event's expected text.
 fn tell(name: &str, steps: &[(Step, &str)]) {
     let mut story = Story::new();
     for (n, (step, expected)) in steps.iter().enumerate() {
@@ -119,7 +124,8 @@ fn tell(name: &str, steps: &[(Step, &str)]) {
     }
 }
 
-/// A process that registered before may have opened as many sessions. Its replies can come late, and again and again.
+/// A previous incarnation of the broker may have opened the same number of sessions, and replies to it can
+/// arrive late and repeatedly. The new incarnation must not mistake them for its own.
 #[test]
 pub(crate) fn a_reply_to_the_process_before_is_no_reply_to_this_one() {
     let mut before = Story::new();
@@ -131,7 +137,7 @@ pub(crate) fn a_reply_to_the_process_before_is_no_reply_to_this_one() {
     let body = ReplicaFetchBody::UnknownSession;
     let reply = ReplicaFetchReply { broker_epoch: BrokerEpoch(2), session: late, sequence: 0, body };
     story.fetcher.handle(story.now, FetcherInput::Reply(reply), &mut out);
-    assert!(out.drain().next().is_none(), "believed, it would open another session");
+    assert!(out.drain().next().is_none(), "accepting the stale reply would open another session");
     let same_process = FetcherInput::Registered(BrokerEpoch(2));
     story.fetcher.handle(story.now, same_process, &mut out);
     let effects: Vec<_> = out.drain().collect();
@@ -200,10 +206,11 @@ fn what_was_vouched_for_is_not_taken_back_by_what_is_told_late() {
     let follow = |position| PartitionChange::Follow { partition, position };
     let moved = |position| PartitionChange::Moved { partition, position };
     assert_eq!(stands(follow(at(10, 10))), Some((10, 10)));
-    // Batches up to 20 were appended and flushed, and the flush is told first.
+    // Batches up to offset 20 were appended and flushed, and the fetcher learns of the flush before the append.
     assert_eq!(stands(follow(at(20, 20))), Some((20, 20)));
     assert_eq!(stands(moved(at(20, 10))), Some((20, 20)));
-    // Cut and filled again it is another 20.
+    // After a truncation and new appends, offset 20 ends different records, so the earlier safe end no longer
+    // applies.
     assert_eq!(stands(moved(at(15, 15))), Some((15, 15)));
     assert_eq!(stands(moved(at(20, 15))), Some((20, 15)));
 }
@@ -227,5 +234,5 @@ fn a_leader_tells_whose_place_a_fetch_has_taken() {
     assert_eq!(session.begin(Instant::ZERO, &fetch(1, 1)), Ok(Some(0)), "fetch 0 waited");
     session.replied();
     assert_eq!(session.begin(Instant::ZERO, &fetch(1, 2)), Ok(None), "fetch 1 was replied to");
-    assert_eq!(session.begin(Instant::ZERO, &fetch(2, 0)), Ok(None), "nobody waits for the old session");
+    assert_eq!(session.begin(Instant::ZERO, &fetch(2, 0)), Ok(None), "a fetch of the old session needs no reply");
 }

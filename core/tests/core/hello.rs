@@ -1,4 +1,4 @@
-//! Which nodes a node lets connect.
+//! Tests which peers a node accepts in the connection handshake.
 
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{Class, HandshakeRefusal, LocalPeer, PeerIdentity};
@@ -8,7 +8,8 @@ fn node(id: i32, directory: u8, cluster: &str) -> LocalPeer {
     LocalPeer { identity, cluster_id: Some(cluster.to_owned()), address: None }
 }
 
-/// Why node 1 of the cluster "ours" refuses the caller, while `connected` has the caller's id.
+/// Returns the reason for which node 1 of the cluster "ours" rejects the handshake of `caller`, or `None` if it
+/// accepts. `connected` is a peer that is already connected with the caller's broker id.
 fn refusal(caller: &LocalPeer, connected: Option<&LocalPeer>) -> Option<HandshakeRefusal> {
     let hello = caller.hello(BrokerId(1), Class::Bulk);
     node(1, 1, "ours").accept(&hello, connected.map(|peer| &peer.identity)).err()

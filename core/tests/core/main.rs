@@ -1,4 +1,5 @@
-//! The machines from outside, and the rules for the sources of the whole workspace (`tidy`).
+//! Tests of the core state machines through their public interfaces, and the source checks for the entire
+//! workspace (`tidy`).
 
 mod ageing;
 mod batch;

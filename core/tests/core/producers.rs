@@ -1,4 +1,5 @@
-//! Properties of what a replica derives from its log: the same from a full scan, and from any snapshot on (O15, O11).
+//! Property tests of the producer state and leader epochs that a replica derives from its log. A full scan and
+//! any snapshot plus the log's tail must give the same result (O15, O11).
 
 use highwater_core::batch::{BatchHeader, Builder, Codec, Content, Marker};
 use highwater_core::ids::{
@@ -12,20 +13,21 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::time::{Now, Timestamp};
 use proptest::prelude::*;
 
-/// What a client does next, relative to what its last batch was.
+/// One generated action: a produce request, chosen relative to the producer's previous batches, or an election.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The batch that comes next.
+    /// The producer sends a batch with its next sequence number.
     Next { producer: usize, records: i32 },
-    /// One of the last batches again, counted from the newest.
+    /// The producer resends an earlier batch. `back` counts backwards from its newest batch, which is 0.
     Again { producer: usize, back: usize },
-    /// A batch with some sequence and epoch.
+    /// The producer sends a batch with an arbitrary sequence number, and an epoch that differs from its current
+    /// epoch by `epoch - 1`.
     Odd { producer: usize, records: i32, sequence: i32, epoch: i16 },
-    /// A new session.
+    /// The producer bumps its epoch and sends one record with sequence number 0.
     Bump { producer: usize },
-    /// A record without a producer id.
+    /// A client sends one record without a producer id.
     Plain,
-    /// The broker is elected again.
+    /// The broker is re-elected as leader in a new leader epoch.
     Elect,
 }
 
@@ -43,6 +45,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..80)
 }
 
+/// The state of one idempotent producer: its epoch, its next sequence number, and the epoch, base sequence and
+/// record count of each appended batch.
 #[derive(Default)]
 struct Client {
     epoch: i16,
@@ -50,6 +54,7 @@ struct Client {
     sent: Vec<(i16, i32, i32)>,
 }
 
+/// A single-replica leader with three idempotent producers and the headers of all appended batches.
 struct World {
     replica: Replica,
     clients: [Client; 3],
@@ -89,7 +94,8 @@ impl World {
         }));
     }
 
-    /// Sends a batch, and says where the broker put it.
+    /// Produces a batch of `records` records. `id` holds the producer's index, epoch and base sequence. Returns
+    /// the base offset and whether the batch was a duplicate, or `None` if the replica rejected it.
     fn send(&mut self, id: Option<(usize, i16, i32)>, records: i32) -> Option<(Offset, bool)> {
         let mut builder = Builder::new(Codec::None);
         if let Some((producer, epoch, sequence)) = id {
@@ -118,7 +124,7 @@ impl World {
                 _ => None,
             })
             .collect();
-        assert_eq!(replies.len(), 1, "each produce has one answer");
+        assert_eq!(replies.len(), 1, "each produce request gets exactly one reply");
         replies[0].as_ref().ok().map(|produced| (produced.base_offset, produced.is_duplicate))
     }
 
@@ -127,7 +133,7 @@ impl World {
             Step::Next { producer, records } => {
                 let Client { epoch, next, .. } = self.clients[producer];
                 let (_, is_duplicate) =
-                    self.send(Some((producer, epoch, next)), records).expect("the next is taken");
+                    self.send(Some((producer, epoch, next)), records).expect("the next sequence number is accepted");
                 assert!(!is_duplicate);
                 let client = &mut self.clients[producer];
                 client.sent.push((epoch, next, records));
@@ -142,9 +148,10 @@ impl World {
                         && h.producer_epoch.0 == epoch
                         && h.base_sequence.0 == sequence
                 });
-                let first = first.expect("what was sent is in the log").base_offset;
+                let first = first.expect("a sent batch is in the log").base_offset;
                 let answer = self.send(Some((producer, epoch, sequence)), records);
-                // older ones, or those of an older session, may have been forgotten, but never go in again
+                // The leader may reject a retry that is older than the last five batches or from an older
+                // producer epoch, but never appends it again.
                 assert!(answer == Some((first, true)) || (answer.is_none() && !known), "{answer:?}");
             }
             Step::Odd { producer, records, sequence, epoch } => {
@@ -163,7 +170,7 @@ impl World {
                 client.epoch += 1;
                 client.next = 0;
                 let epoch = client.epoch;
-                self.send(Some((producer, epoch, 0)), 1).expect("a new session starts at 0");
+                self.send(Some((producer, epoch, 0)), 1).expect("a new producer epoch starts at sequence 0");
                 let client = &mut self.clients[producer];
                 client.sent.push((epoch, 0, 1));
                 client.next = 1;
@@ -174,7 +181,8 @@ impl World {
     }
 }
 
-/// The index without the entry of an election behind which nothing was written.
+/// Returns the leader epoch index without a trailing epoch that has no records before `end`. A log scan cannot
+/// recover such an epoch.
 fn written(epochs: &Epochs, end: Offset) -> Epochs {
     let mut epochs = epochs.clone();
     epochs.truncate_end(end);
@@ -205,7 +213,7 @@ proptest! {
         let snapshot = head.producers.snapshot(at);
         let restored = Producers::from_snapshot(&snapshot).unwrap();
         prop_assert_eq!(&restored, &(head.producers, at));
-        // the tail may begin before the snapshot's end
+        // The tail may start before the snapshot's end offset.
         for overlap in [0, cut.min(2)] {
             let mut tail = Recovery::from_checkpoint(Offset::ZERO, at, head.epochs.clone(), restored.clone());
             world.log[cut - overlap..].iter().for_each(|header| tail.observe(header, Content::Records).unwrap());
@@ -216,7 +224,7 @@ proptest! {
         }
     }
 
-    /// O3: no sequence of a session is in the log twice.
+    /// O3: the log never contains the same sequence number twice for one producer id and epoch.
     #[test]
     fn no_sequence_is_appended_twice(steps in steps()) {
         let mut world = World::new();
@@ -230,7 +238,7 @@ proptest! {
         }
     }
 
-    /// Bytes that are no snapshot are refused, not believed.
+    /// Arbitrary bytes are either rejected or decode to a snapshot that round-trips.
     #[test]
     fn any_bytes_are_a_snapshot_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..80), version in any::<bool>()) {
         if version && !bytes.is_empty() {
@@ -259,7 +267,8 @@ fn an_older_epoch_behind_a_newer_is_corruption() {
     assert!(recovery.observe(&header(6, 2), Content::Records).is_err());
 }
 
-/// Without them, a marker that comes again after a restart would end the producer's next transaction (TX-01).
+/// A snapshot must include each producer's last transaction marker. Otherwise a marker that is resent after a
+/// restart would end the producer's next transaction (TX-01).
 #[test]
 fn a_snapshot_keeps_the_last_markers() {
     let mut builder = Builder::new(Codec::None).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(3));

@@ -1,4 +1,5 @@
-//! A broker's life, told as conversations with the controller.
+//! Tests `BrokerLifecycle` (registration, heartbeats, shutdown and reports) through scripted exchanges with the
+//! controller.
 
 use highwater_core::coordinator::group::may_tell_offsets;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex};
@@ -15,7 +16,7 @@ use std::time::Duration;
 const CONTROLLER: BrokerId = BrokerId(1);
 const OTHER: BrokerId = BrokerId(2);
 
-/// The machine with a clock in milliseconds and what it has asked for since the last look.
+/// A `BrokerLifecycle` under test, with a manual clock in milliseconds and the outbox for its effects.
 struct Broker {
     machine: BrokerLifecycle,
     ms: u64,
@@ -29,7 +30,7 @@ impl Broker {
         broker
     }
 
-    /// The cluster has not agreed that failed logs are written down.
+    /// Creates a broker in a cluster that has not yet enabled the reporting of failed logs to the controller.
     fn before_an_upgrade() -> Self {
         let announced = RegisterBroker {
             directory_id: [2; 16],
@@ -52,6 +53,7 @@ impl Broker {
         self.out.drain().collect()
     }
 
+    /// Advances the clock by `ms`, fires every timeout that falls due, and returns the resulting effects.
     fn passes(&mut self, ms: u64) -> Vec<Effect> {
         let end = self.ms + ms;
         let mut effects = Vec::new();
@@ -75,7 +77,7 @@ impl Broker {
         Self::new().let_in()
     }
 
-    /// Registered, let in, and with no request but heartbeats under way.
+    /// Registers the broker and has the controller unfence it. Afterwards the broker sends only heartbeats.
     fn let_in(self) -> Self {
         let mut broker = self;
         let register = sent(&broker.hears(Input::Controller(Some(CONTROLLER))));
@@ -133,7 +135,8 @@ fn health(partition: i32, is_failed: bool) -> Input {
     Input::Health { partition: log_of(partition), is_failed }
 }
 
-/// What was said of logs: partition and whether it failed, by request.
+/// Returns the items of each `ReplicaHealth` request in `effects`, as pairs of a partition index and whether
+/// its log has failed.
 fn told(effects: &[Effect]) -> Vec<Vec<(i32, bool)>> {
     let items = |request: BrokerRequest| match request.body {
         BrokerRequestBody::ReplicaHealth { items, .. } => {
@@ -146,7 +149,7 @@ fn told(effects: &[Effect]) -> Vec<Vec<(i32, bool)>> {
 
 fn health_request(effects: &[Effect]) -> BrokerRequest {
     let is_it = |request: &BrokerRequest| matches!(request.body, BrokerRequestBody::ReplicaHealth { .. });
-    sent(effects).into_iter().find(is_it).expect("it is said")
+    sent(effects).into_iter().find(is_it).expect("a health report is sent")
 }
 
 fn wishes(effects: &[Effect]) -> Vec<Vec<AlterPartition>> {
@@ -169,11 +172,11 @@ fn done(item: &AlterPartition) -> Result<AlteredPartition, AlterPartitionRefusal
 #[test]
 fn it_registers_catches_up_and_is_let_in() {
     let mut broker = Broker::new();
-    assert_eq!(broker.passes(5000), [], "nobody to speak to");
+    assert_eq!(broker.passes(5000), [], "no controller is known");
     let first = sent(&broker.hears(Input::Controller(Some(CONTROLLER))));
     assert!(is_register(&first[0]));
     let again = sent(&broker.passes(1000));
-    assert_eq!(again.len(), 1, "the first was lost");
+    assert_eq!(again.len(), 1, "the lost request is retried");
     let effects = broker.answer(&again[0], registered(50));
     assert!(effects.contains(&Effect::Registered(BrokerEpoch(50))));
     assert!(effects.contains(&Effect::Standing(Standing::Fenced)));
@@ -184,10 +187,11 @@ fn it_registers_catches_up_and_is_let_in() {
     assert_eq!(heartbeats(&effects)[0].metadata_offset, Offset(50), "at once, not at the next interval");
     let beat = sent(&effects).remove(0);
     assert_eq!(broker.answer(&beat, stands(false, false)), [Effect::Standing(Standing::Active)]);
-    assert_eq!(heartbeats(&broker.passes(3000)).len(), 10, "one each 300 ms");
+    assert_eq!(heartbeats(&broker.passes(3000)).len(), 10, "one heartbeat every 300 ms");
 }
 
-/// PR-06: a process that is let in and dies before the disk knows of its registration would count as one that lost records.
+/// PR-06: the broker must persist its registration before it is unfenced. If it crashed in between, it would be
+/// treated as having lost records.
 #[test]
 fn it_asks_to_be_let_in_once_its_disk_knows_of_the_registration() {
     let asks = |effects: &[Effect]| -> Vec<bool> {
@@ -200,16 +204,16 @@ fn it_asks_to_be_let_in_once_its_disk_knows_of_the_registration() {
     assert_eq!(asks(&broker.passes(600)), [false, false], "the disk is slow");
     assert!(
         asks(&broker.hears(Input::Remembered(BrokerEpoch(49)))).is_empty(),
-        "that was another registration"
+        "the persisted epoch belongs to another registration"
     );
     assert_eq!(asks(&broker.hears(Input::Remembered(BrokerEpoch(50)))), [true], "at once");
-    assert!(asks(&broker.hears(Input::Remembered(BrokerEpoch(50)))).is_empty(), "once");
+    assert!(asks(&broker.hears(Input::Remembered(BrokerEpoch(50)))).is_empty(), "a repeated notification sends no heartbeat");
     assert_eq!(asks(&broker.passes(300)), [true]);
 
     let beat = sent(&broker.passes(300)).remove(0);
     broker.answer(&beat, BrokerReplyBody::Refused(BrokerRefusal::StaleBrokerEpoch));
-    let register = sent(&broker.passes(200)).into_iter().find(is_register).expect("it registers again");
-    assert_eq!(asks(&broker.answer(&register, registered(60))), [false], "each registration is remembered");
+    let register = sent(&broker.passes(200)).into_iter().find(is_register).expect("the broker registers again");
+    assert_eq!(asks(&broker.answer(&register, registered(60))), [false], "each registration must be persisted");
     broker.hears(Input::Applied(Offset(60)));
     assert_eq!(asks(&broker.hears(Input::Remembered(BrokerEpoch(60)))), [true]);
 }
@@ -225,7 +229,7 @@ pub(crate) fn late_answers_of_an_older_life_are_dropped() {
     assert_eq!(broker.hears(Input::Reply(of_no_request)), []);
     broker.answer(&register, registered(5));
     assert_eq!(broker.machine.epoch(), Some(BrokerEpoch(5)));
-    assert_eq!(broker.answer(&register, registered(4)), [], "it was answered before");
+    assert_eq!(broker.answer(&register, registered(4)), [], "the request already has a reply");
     assert_eq!(broker.machine.epoch(), Some(BrokerEpoch(5)));
 }
 
@@ -235,36 +239,37 @@ pub(crate) fn a_new_controller_hears_of_it_at_once_and_the_old_one_is_not_believ
     let old = sent(&broker.passes(300)).remove(0);
     let effects = broker.hears(Input::Controller(Some(OTHER)));
     assert!(matches!(effects[0], Effect::Send { to: OTHER, .. }), "{effects:?}");
-    assert_eq!(broker.answer(&old, stands(true, false)), [], "the old one says that it is fenced");
+    assert_eq!(broker.answer(&old, stands(true, false)), [], "the old controller cannot fence the broker");
     assert_eq!(broker.hears(Input::Controller(None)), []);
-    assert_eq!(broker.passes(10_000), [], "nobody to speak to");
+    assert_eq!(broker.passes(10_000), [], "no controller is known");
     assert_eq!(heartbeats(&broker.hears(Input::Controller(Some(CONTROLLER)))).len(), 1);
 }
 
-/// OF-07, O20: whoever stood still may have been replaced, and answers to what it asked before are no news.
+/// OF-07, O20: a paused broker may have been replaced as leader, so replies to heartbeats sent before the pause
+/// must not renew its lease.
 #[test]
 fn a_process_that_stood_still_holds_no_lease_until_it_is_heard_anew() {
     let mut broker = Broker::active();
     let holds = |broker: &Broker| broker.machine.holds_lease(broker.now().mono);
     assert!(holds(&broker));
     let beat = sent(&broker.passes(300)).remove(0);
-    broker.ms += 4000; // it stands still
+    broker.ms += 4000; // The process is paused.
     assert!(!holds(&broker));
-    assert_eq!(broker.answer(&beat, stands(false, false)), [], "the answer to what it asked before");
+    assert_eq!(broker.answer(&beat, stands(false, false)), [], "the reply is for a heartbeat from before the pause");
     assert!(!holds(&broker));
     let beat = sent(&broker.passes(0)).remove(0);
     broker.answer(&beat, BrokerReplyBody::NotController);
-    assert!(!holds(&broker), "a controller that is not followed vouches for nobody");
-    let beat = sent(&broker.passes(300)).pop().expect("it asks again");
+    assert!(!holds(&broker), "a former controller cannot grant a lease");
+    let beat = sent(&broker.passes(300)).pop().expect("the broker retries the heartbeat");
     broker.answer(&beat, stands(false, false));
     assert!(holds(&broker));
     let beat = sent(&broker.passes(300)).pop().expect("the next heartbeat");
     broker.answer(&beat, stands(true, false));
-    assert!(!holds(&broker), "it is fenced: somebody else leads");
+    assert!(!holds(&broker), "the broker is fenced, so another broker leads");
 }
 
-/// O3, O20: what it leads is given away while it stops, and the new leader may begin before it hears of that.
-/// Another broker may coordinate its groups by now, and have taken newer commits (O20).
+/// O20: after a pause, another broker may coordinate this broker's groups and may have accepted newer offset
+/// commits. The next test covers the same lease during a shutdown (O3, O20).
 #[test]
 pub(crate) fn a_broker_that_stood_still_tells_no_committed_offsets() {
     let mut broker = Broker::active();
@@ -273,15 +278,17 @@ pub(crate) fn a_broker_that_stood_still_tells_no_committed_offsets() {
     assert!(!may_tell_offsets(broker.machine.holds_lease(broker.now().mono)));
 }
 
+/// O3, O20: the controller moves leadership away from a broker that is shutting down, and a new leader may
+/// start before the broker learns of the change.
 #[test]
 fn a_broker_that_stops_holds_no_lease() {
     let mut broker = Broker::active();
     let holds = |broker: &Broker| broker.machine.holds_lease(broker.now().mono);
     assert!(holds(&broker));
     let beat = sent(&broker.hears(Input::Shutdown)).remove(0);
-    assert!(!holds(&broker), "the controller may hear of it any moment");
+    assert!(!holds(&broker), "the controller may receive the shutdown request at any moment");
     broker.answer(&beat, stands(false, false));
-    assert!(!holds(&broker), "it is not fenced, and leads less and less");
+    assert!(!holds(&broker), "the broker is not fenced, but is losing its leaderships");
 }
 
 #[test]
@@ -294,7 +301,7 @@ fn a_stale_epoch_is_registered_anew_and_one_that_was_removed_is_not() {
     assert!(is_register(&register));
     let effects = broker.answer(&register, BrokerReplyBody::Refused(BrokerRefusal::DuplicateRegistration));
     assert_eq!(effects, [Effect::Standing(Standing::Refused(BrokerRefusal::DuplicateRegistration))]);
-    assert!(is_register(&sent(&broker.passes(400))[0]), "the other's session may end");
+    assert!(is_register(&sent(&broker.passes(400))[0]), "the session of the duplicate may expire");
 
     let mut broker = Broker::active();
     let beat = sent(&broker.passes(300)).remove(0);
@@ -311,15 +318,15 @@ fn it_stops_when_the_controller_says_that_it_may() {
     let beat = sent(&effects).remove(0);
     assert_eq!(broker.answer(&beat, stands(false, false)), []);
     let effects = broker.passes(150);
-    assert!(heartbeats(&effects)[0].wants_shutdown, "it asks again soon");
+    assert!(heartbeats(&effects)[0].wants_shutdown, "the shutdown request is repeated soon");
     let beat = sent(&effects).remove(0);
     let effects = broker.answer(&beat, stands(false, true));
     assert_eq!(effects, [Effect::Standing(Standing::Stopped), Effect::MayStop]);
-    assert_eq!(broker.passes(60_000), [], "whoever has left is silent");
+    assert_eq!(broker.passes(60_000), [], "a stopped broker sends nothing");
 
     let mut unregistered = Broker::new();
     unregistered.hears(Input::Controller(Some(CONTROLLER)));
-    assert!(unregistered.hears(Input::Shutdown).contains(&Effect::MayStop), "it leads nothing");
+    assert!(unregistered.hears(Input::Shutdown).contains(&Effect::MayStop), "an unregistered broker leads no partitions");
 }
 
 #[test]
@@ -334,14 +341,14 @@ fn isr_changes_go_out_in_batches_one_at_a_time() {
     let results = BrokerReplyBody::PartitionsAltered(vec![done(&wish(0, 1))]);
     let effects = broker.answer(&sent(&first)[0], results);
     assert_eq!(effects[0], Effect::IsrAnswered { item: wish(0, 1), result: done(&wish(0, 1)) });
-    assert_eq!(wishes(&effects), [vec![wish(1, 1), wish(2, 2), wish(3, 1)]], "the newest of each");
+    assert_eq!(wishes(&effects), [vec![wish(1, 1), wish(2, 2), wish(3, 1)]], "the newest proposal for each partition");
     let retried = wishes(&broker.passes(1000));
-    assert_eq!(retried, [vec![wish(1, 1), wish(2, 2), wish(3, 1)]], "nothing was heard");
+    assert_eq!(retried, [vec![wish(1, 1), wish(2, 2), wish(3, 1)]], "no reply arrived");
     let to_new = broker.hears(Input::Controller(Some(OTHER)));
-    assert_eq!(wishes(&to_new).len(), 1, "nor by the new controller");
+    assert_eq!(wishes(&to_new).len(), 1, "the proposals are resent to the new controller");
     let request =
         sent(&to_new).into_iter().find(|r| matches!(r.body, BrokerRequestBody::AlterPartitions { .. }));
-    let request = request.expect("it was sent");
+    let request = request.expect("the request was sent");
     assert_eq!(wishes(&broker.answer(&request, BrokerReplyBody::NotController)), Vec::<Vec<_>>::new());
     assert_eq!(wishes(&broker.passes(100)).len(), 1);
 }
@@ -354,11 +361,11 @@ fn producer_ids_are_asked_for_until_they_come() {
             .into_iter()
             .find(|request| matches!(request.body, BrokerRequestBody::AllocateProducerIds { .. }))
     };
-    let first = asked(&broker.hears(Input::WantProducerIds)).expect("it asks");
-    assert_eq!(asked(&broker.hears(Input::WantProducerIds)), None, "once at a time");
-    let again = asked(&broker.passes(1000)).expect("it was lost");
+    let first = asked(&broker.hears(Input::WantProducerIds)).expect("the broker requests producer ids");
+    assert_eq!(asked(&broker.hears(Input::WantProducerIds)), None, "one request at a time");
+    let again = asked(&broker.passes(1000)).expect("the lost request is retried");
     let ids = BrokerReplyBody::ProducerIds { first: ProducerId(1000), len: 1000 };
-    assert_eq!(broker.answer(&first, ids.clone()), [], "it was given up");
+    assert_eq!(broker.answer(&first, ids.clone()), [], "the first request was abandoned");
     let block = ProducerIdBlock { first: ProducerId(1000), len: 1000 };
     assert_eq!(broker.answer(&again, ids), [Effect::ProducerIds(Some(block))]);
     assert_eq!(asked(&broker.passes(5000)), None);
@@ -374,7 +381,8 @@ enum Step {
     Applied(i64),
     Remembered(i64),
     Shutdown,
-    /// The answer of this kind to one of the last requests.
+    /// Delivers a reply to a recent request. The first field counts backwards from the newest request, and the
+    /// second selects the kind of reply.
     Reply(usize, u8),
 }
 
@@ -394,8 +402,9 @@ fn step() -> impl Strategy<Value = Step> {
 
 #[cfg(not(sim))]
 proptest! {
-    /// Whatever is lost, late or doubled: an epoch comes from an answer to the registration that waits, each wish is
-    /// answered as it was asked, and whoever lives and has a controller is not silent.
+    /// Even if replies are lost, late or duplicated, the broker takes an epoch only from the reply to its
+    /// pending registration, and each ISR result matches the proposal that was sent. `assert_invariants` also
+    /// checks that a running broker with a known controller always has a heartbeat or registration scheduled.
     #[test]
     fn answers_are_believed_once(steps in prop::collection::vec(step(), 1..80)) {
         let mut broker = Broker::new();
@@ -462,14 +471,14 @@ fn a_failed_log_is_told_until_the_controller_confirms_it() {
     let mut broker = Broker::active();
     let first = broker.hears(health(0, true));
     assert_eq!(told(&first), [[(0, true)]], "at once");
-    assert!(told(&broker.hears(health(0, true))).is_empty(), "once");
+    assert!(told(&broker.hears(health(0, true))).is_empty(), "the same failure is reported once");
     assert!(told(&broker.hears(health(1, true))).is_empty(), "one request at a time");
     let again = broker.passes(1100);
-    assert_eq!(told(&again), [[(0, true), (1, true)]], "no answer came");
-    // The answer to the first comes late.
+    assert_eq!(told(&again), [[(0, true), (1, true)]], "no reply arrived");
+    // The reply to the first request arrives late.
     assert!(told(&broker.answer(&health_request(&first), BrokerReplyBody::ReplicaHealthNoted)).is_empty());
     let elsewhere = broker.hears(Input::Controller(Some(OTHER)));
-    assert_eq!(told(&elsewhere), [[(0, true), (1, true)]], "another controller has not heard it");
+    assert_eq!(told(&elsewhere), [[(0, true), (1, true)]], "the report is resent to the new controller");
     broker.answer(&health_request(&elsewhere), BrokerReplyBody::NotController);
     let paused = broker.passes(200);
     assert_eq!(told(&paused), [[(0, true), (1, true)]]);
@@ -477,7 +486,7 @@ fn a_failed_log_is_told_until_the_controller_confirms_it() {
     assert!(told(&broker.passes(5000)).is_empty());
     assert!(
         told(&broker.hears(Input::Controller(Some(CONTROLLER)))).is_empty(),
-        "what is noted is committed"
+        "a confirmed report is committed, so it is not resent"
     );
 }
 
@@ -490,9 +499,9 @@ fn news_of_a_log_while_older_news_of_it_is_out_are_told_too() {
     assert_eq!(told(&mended), [[(0, false)]]);
     broker.answer(&health_request(&mended), BrokerReplyBody::ReplicaHealthNoted);
     assert!(told(&broker.passes(5000)).is_empty());
-    assert_eq!(told(&broker.hears(health(0, true))), [[(0, true)]], "it may fail again");
+    assert_eq!(told(&broker.hears(health(0, true))), [[(0, true)]], "the log may fail again");
     broker.hears(Input::Removed(log_of(0)));
-    assert!(told(&broker.passes(5000)).is_empty(), "what is gone is nobody's concern");
+    assert!(told(&broker.passes(5000)).is_empty(), "a removed log is no longer reported");
 }
 
 #[test]
@@ -504,11 +513,11 @@ fn under_another_registration_failed_logs_are_told_before_the_broker_can_be_let_
     }
     let beat = sent(&broker.passes(300));
     let stale = BrokerReplyBody::Refused(BrokerRefusal::StaleBrokerEpoch);
-    broker.answer(beat.last().expect("it lives"), stale);
+    broker.answer(beat.last().expect("the broker sends heartbeats"), stale);
     broker.hears(Input::Applied(Offset(20)));
-    let register = sent(&broker.passes(200)).into_iter().find(is_register).expect("it registers again");
+    let register = sent(&broker.passes(200)).into_iter().find(is_register).expect("the broker registers again");
     let effects = broker.answer(&register, registered(9));
-    assert_eq!(told(&effects), [[(0, true)]], "1 is as any other replica");
+    assert_eq!(told(&effects), [[(0, true)]], "log 1 is healthy again, so it is not reported");
     let is_health = |request: &BrokerRequest| matches!(request.body, BrokerRequestBody::ReplicaHealth { .. });
     assert!(is_health(&sent(&effects)[0]), "before the heartbeat: {effects:?}");
     assert_eq!(heartbeats(&effects).len(), 1);
@@ -520,8 +529,8 @@ fn nobody_is_told_of_failed_logs_before_all_of_the_cluster_can_read_it() {
     assert!(told(&broker.hears(health(0, true))).is_empty());
     assert!(told(&broker.passes(5000)).is_empty());
     assert!(told(&broker.hears(Input::Controller(Some(OTHER)))).is_empty());
-    assert_eq!(told(&broker.hears(Input::TakesHealth(true))), [[(0, true)]], "it has not been forgotten");
-    assert!(told(&broker.hears(Input::TakesHealth(true))).is_empty(), "and is told once");
+    assert_eq!(told(&broker.hears(Input::TakesHealth(true))), [[(0, true)]], "the earlier failure is now reported");
+    assert!(told(&broker.hears(Input::TakesHealth(true))).is_empty(), "the failure is reported once");
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Stories of one partition replica, told by scripts in `scripts/replica`.
+//! Data-driven tests of one partition replica, with the scripts in `scripts/replica`.
 //!
-//! A step is a line with a command, `----`, and what the replica asks for or answers, up to an empty line. With
-//! `UPDATE_SCRIPTS=1` the outputs are written anew; review the difference.
+//! Each step of a script consists of a command line, `----`, and the expected effects or query result, and ends
+//! with an empty line. `UPDATE_SCRIPTS=1` regenerates the expected output; review the diff afterwards.
 
 use bytes::Bytes;
 use highwater_core::batch::{
@@ -23,15 +23,16 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
+/// Executes script commands against one replica, with a manual clock.
 struct Story {
     replica: Replica,
     now_ms: u64,
     next_token: u64,
-    /// What was proposed, as the controller was asked; what was asked again counts once.
+    /// The ISRs proposed to the controller, oldest first. A retry of the latest proposal is not recorded again.
     proposed: Vec<Vec<IsrMember>>,
 }
 
-/// A command line: its words are `name=value` or just `name`.
+/// One parsed line of a script: a verb, followed by arguments of the form `name=value` or `name`.
 struct Command<'a> {
     verb: &'a str,
     args: SortedMap<&'a str, &'a str>,
@@ -49,7 +50,7 @@ impl<'a> Command<'a> {
     }
 
     fn number(&self, name: &str) -> Option<i64> {
-        self.args.get(name).map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+        self.args.get(name).map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
     }
 
     fn or(&self, name: &str, default: i64) -> i64 {
@@ -208,12 +209,14 @@ impl Story {
         })
     }
 
-    /// The proposal that an answer is to: the newest, or so many before.
+    /// Returns the proposal that a controller reply refers to: the newest, or the one that precedes it by the
+    /// command's `before` argument.
     fn proposal(&self, c: &Command<'_>) -> Vec<IsrMember> {
         self.proposed.iter().nth_back(c.or("before", 0) as usize).cloned().unwrap_or_default()
     }
 
-    /// Notes a proposal as the shell sends it: every member has a life.
+    /// Records the ISR of a `ProposeIsr` effect as the shell would send it, with a broker epoch for every
+    /// member (1 if unknown). Ignores other effects.
     fn note_proposal(&mut self, effect: &Effect) {
         let Effect::ProposeIsr { isr, .. } = effect else { return };
         let with_life = |member: &IsrMember| IsrMember {
@@ -243,7 +246,8 @@ impl Story {
         }
     }
 
-    /// A leader's answer; without `epoch` and `at` it fits.
+    /// Builds the leader's reply to this follower's fetch. Unless the command overrides `epoch`, `at` or
+    /// `last`, the reply matches the follower's current fetch position.
     fn replicated(&self, c: &Command<'_>) -> Replicated {
         let position = self.replica.fetch_position();
         let position =
@@ -273,7 +277,8 @@ impl Story {
         }
     }
 
-    /// `n` records from `base` on, of the epoch `of`, as one stored batch.
+    /// Returns the batches for a leader's reply: one batch with `n` records, base offset `base` and leader
+    /// epoch `of`, taken from the command's arguments. Returns no batch if `n` is absent or 0.
     fn copied_batches(&self, c: &Command<'_>, epoch: LeaderEpoch, offset: Offset) -> Vec<StampedBatch> {
         if c.or("n", 0) == 0 {
             return Vec::new();
@@ -325,7 +330,8 @@ impl Story {
                             at.offset,
                             at.last_epoch,
                             at.safe_end,
-                            // what it vouches for, while the device does not know of the newest start
+                            // Show the log start that the follower reports if it differs, which happens while
+                            // the newest log start is not persisted yet.
                             if at.log_start == r.log_start() {
                                 String::new()
                             } else {
@@ -442,7 +448,7 @@ fn told(effect: &Effect) -> String {
     }
 }
 
-/// Runs a script and gives it back with the outputs that it really has.
+/// Runs `script` and returns its text with the expected output of each step replaced by the actual output.
 fn replay(script: &str) -> String {
     let mut story = Story::new(&Command::parse("new"));
     let mut text = String::new();
@@ -471,7 +477,7 @@ pub(crate) fn every_script_tells_what_happens() {
     for path in scripts {
         let script = std::fs::read_to_string(&path).unwrap();
         let real = replay(&script);
-        // The simulation build runs the scripts with guards off.
+        // The simulation build runs the scripts with guards disabled, so it must not overwrite them.
         if std::env::var_os("UPDATE_SCRIPTS").is_some() && cfg!(not(sim)) {
             std::fs::write(&path, &real).unwrap();
         } else {

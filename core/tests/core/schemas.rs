@@ -1,4 +1,5 @@
-//! The schema registry's coordinator: ids and versions are given once, whatever is deleted, compacted or torn.
+//! Tests the schema registry's coordinator. Ids and versions must never be reassigned, even after deletions,
+//! compaction or a torn write.
 
 use highwater_core::coordinator::schemas::{
     Catalog, Change, Changed, Compatibility, InvalidSubject, Mode, Read, Reference, Registration,
@@ -16,11 +17,12 @@ use std::sync::Arc;
 
 const APPEND_BYTES_MAX: usize = 1000;
 
-/// A shard with its log.
+/// A schema registry shard under test, with its in-memory log.
 struct World {
     shard: CoordinatorShard<SchemaCoordinator>,
     log: Vec<Record>,
     epoch: i32,
+    /// Whether the high watermark follows the log end. If `false`, appended records stay uncommitted.
     commits: bool,
 }
 
@@ -29,7 +31,7 @@ impl World {
         Self::of(Vec::new())
     }
 
-    /// A leader that finds this log.
+    /// Creates a shard that becomes leader and loads the compacted form of `log`.
     fn of(log: Vec<Record>) -> Self {
         let config = ShardConfig { append_bytes_max: APPEND_BYTES_MAX, ..ShardConfig::default() };
         let shard = CoordinatorShard::new(SchemaCoordinator::new(APPEND_BYTES_MAX), config);
@@ -87,8 +89,8 @@ impl World {
         for record in &compacted(&self.log) {
             assert_eq!(SchemaCoordinator::replay(&mut replayed, Logged::plain(record)), Ok(()));
         }
-        assert_eq!(*self.catalog(), replayed, "what compaction leaves gives the same state (O24)");
-        Q::answer(replies.pop().expect("an answer"))
+        assert_eq!(*self.catalog(), replayed, "replaying the compacted log gives the same state (O24)");
+        Q::answer(replies.pop().expect("the request gets a reply"))
     }
 
     fn write(&mut self, change: Change) -> Result<Changed, SchemaRefusal> {
@@ -101,7 +103,7 @@ impl World {
         Registration { subject, schema, id: None, version: None, basis }
     }
 
-    /// Returns the id and the version.
+    /// Submits a planned registration, and returns the schema id and the version.
     fn submit(&mut self, plan: Registration) -> Result<(i32, i32), SchemaRefusal> {
         match self.write(Change::Register(Box::new(plan)))? {
             Changed::Registered { id, version } => Ok((id, version)),
@@ -160,7 +162,8 @@ impl World {
     }
 }
 
-/// All these schemas have one GUID, as after a collision of MD5.
+/// Builds an Avro schema with the given references. All schemas from this function share one GUID, which
+/// simulates an MD5 collision.
 fn schema(text: &str, references: &[(&str, i32)]) -> Arc<StoredSchema> {
     let reference = |(subject, version): &(&str, i32)| Reference {
         name: "r".to_owned(),
@@ -177,7 +180,7 @@ fn schema(text: &str, references: &[(&str, i32)]) -> Arc<StoredSchema> {
     })
 }
 
-/// The newest record of each key, without tombstones.
+/// Returns `log` as compaction would leave it: the newest record of each key, without tombstones.
 fn compacted(log: &[Record]) -> Vec<Record> {
     let newest: SortedMap<_, _> = log.iter().enumerate().map(|(at, record)| (&record.key, at)).collect();
     let kept =
@@ -256,7 +259,7 @@ fn ids_and_versions_outlive_their_deletion() {
 
     world.set_mode("b", Mode::Import);
     assert_eq!(world.import("b", "another", 2, 1), Err(SchemaRefusal::IdTaken(2)));
-    assert_eq!(world.import("b", "y", 2, 1), Ok((2, 1)), "what the id has always meant");
+    assert_eq!(world.import("b", "y", 2, 1), Ok((2, 1)), "the id can be imported with its original schema");
 }
 
 #[test]
@@ -275,12 +278,12 @@ fn deleting_takes_two_steps_and_spares_what_is_referenced() {
     assert_eq!(
         world.delete("base", None, true),
         Err(SchemaRefusal::Referenced(1)),
-        "the user's id still reads"
+        "the id of the soft-deleted referrer must stay readable"
     );
     assert_eq!(world.register("base", "x"), Ok((1, 2)));
     assert!(world.catalog().version(&Subject::parse("base"), 1).is_some());
     assert_eq!(world.submit(world.plan("user", schema("y", &[("base", 1)]))), Ok((2, 2)));
-    assert_eq!(world.catalog().version(&Subject::parse("user"), 1), None, "it has come back as version 2");
+    assert_eq!(world.catalog().version(&Subject::parse("user"), 1), None, "the schema is registered again as version 2");
 }
 
 #[test]
@@ -303,7 +306,7 @@ fn modes_decide_who_chooses_ids() {
     world.set_mode("", Mode::ReadOnlyOverride);
     assert_eq!(world.register("a", "v"), Err(SchemaRefusal::ReadOnly));
     assert_eq!(world.delete("a", None, false), Err(SchemaRefusal::ReadOnly));
-    assert_eq!(world.register("a", "x"), Ok((1, 1)), "a producer still starts");
+    assert_eq!(world.register("a", "x"), Ok((1, 1)), "a producer can still look up an existing schema");
 }
 
 #[test]
@@ -326,7 +329,7 @@ fn no_beginning_of_the_log_lets_an_id_be_given_twice() {
             highest_seen = highest_seen.max(version.id);
         }
         let (id, _) = torn.register("b", "new").unwrap();
-        assert!(id > highest_seen, "{end}: id {id} was given before");
+        assert!(id > highest_seen, "{end}: id {id} was already assigned");
     }
     assert_eq!(highest_seen, 3);
 }

@@ -1,4 +1,4 @@
-//! Rules, logins and tokens, without a broker.
+//! Tests ACLs, SASL authentication and delegation tokens without a broker.
 
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::{
@@ -45,7 +45,8 @@ fn controller(level: i16) -> Controller {
     )
 }
 
-/// Carries a plan out, and checks that its changes survive the log and a snapshot.
+/// Applies the records of a plan to `controller` and returns the plan's response. Asserts that the changes
+/// survive record encoding and a snapshot round trip.
 fn apply<R>(controller: &mut Controller, plan: impl FnOnce(&Controller) -> Plan<R>) -> R {
     let (before, Plan { records, response }) = (controller.latest().clone(), plan(controller));
     controller.appended(records.iter().map(|record| Record::decode(&record.encode()).unwrap()).collect());
@@ -82,7 +83,7 @@ fn realm(controller: &Controller) -> Realm<'_> {
 fn scram(controller: &Controller, first: &str, password: &str) -> (String, Result<Step, Failure>) {
     let mut exchange = Exchange::new(Mechanism::Scram(Hash::Sha256));
     let Ok(Step::Challenge(challenge)) = exchange.step(realm(controller), first.as_bytes()) else {
-        panic!("{first} is refused")
+        panic!("{first} is rejected")
     };
     let (last, _) =
         ClientFirst::parse(first).unwrap().prove(Hash::Sha256, &password.into(), &challenge).unwrap();
@@ -103,7 +104,7 @@ fn a_denial_wins_and_only_a_permission_implies_another() {
     );
 }
 
-/// confluentinc/kafka#1617
+/// A prefixed ACL named `*` is not a wildcard, so it gets a warning (confluentinc/kafka#1617).
 #[test]
 fn a_prefixed_star_matches_nothing_and_is_doubted() {
     let star = rule(Allow, All, Prefixed, "*");
@@ -119,7 +120,8 @@ fn a_host_is_an_address_or_a_network() {
     );
 }
 
-/// redpanda#2280
+/// An idempotent producer needs write permission on at least one topic name that no deny rule covers
+/// (redpanda#2280).
 #[test]
 fn an_idempotent_producer_needs_one_topic_that_no_denial_covers() {
     let beside = |denial| {
@@ -155,7 +157,7 @@ fn rules_wait_for_their_level_keep_their_bytes_and_go_by_filter() {
     assert_eq!(*controller.latest().security().acls, all(&rules[1..]));
 }
 
-/// The example of RFC 7677.
+/// Checks the SCRAM-SHA-256 computation against the example in RFC 7677.
 #[test]
 fn scram_computes_what_the_standard_does() {
     let challenge = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
@@ -166,7 +168,8 @@ fn scram_computes_what_the_standard_does() {
     assert_eq!(answer, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
 }
 
-/// With an extension (redpanda#28147).
+/// A SCRAM exchange must not reveal whether a user exists. The known user's first message also contains an
+/// extension, which must be accepted (redpanda#28147).
 #[test]
 fn an_unknown_user_looks_like_a_wrong_password() {
     let controller = &mut controller(FORMAT_SECURITY);
@@ -184,7 +187,7 @@ fn an_unknown_user_looks_like_a_wrong_password() {
     );
 }
 
-/// redpanda#11349
+/// Every SASL mechanism returns an error for a malformed first message (redpanda#11349).
 #[test]
 fn a_malformed_message_is_refused() {
     let controller = &controller(FORMAT_SECURITY);
@@ -204,7 +207,8 @@ fn a_malformed_message_is_refused() {
     }
 }
 
-/// redpanda#9567
+/// The controller rejects SCRAM credentials with an unusable user name or an iteration count out of range
+/// (redpanda#9567).
 #[test]
 fn a_user_that_could_not_log_in_safely_is_not_created() {
     for (name, iterations) in
@@ -269,7 +273,7 @@ fn each_placeholder_of_a_jaas_word_is_replaced() {
     assert_eq!(jaas::options(&expanded).unwrap()["user_x"], "<${b}-2>");
 }
 
-/// Takes each token as the name of its user.
+/// A test validator that accepts every bearer token and uses the token's text as the user name.
 #[derive(Debug)]
 struct Trusting;
 
@@ -292,13 +296,14 @@ fn a_bearer_token_logs_in_its_own_user_and_no_other() {
         Exchange::new(Mechanism::OAuthBearer).step(realm, message.as_bytes())
     };
     for acts_as in ["", "a=ada"] {
-        let Ok(Step::Proven(proven)) = log_in(acts_as) else { panic!("{acts_as:?} is refused") };
+        let Ok(Step::Proven(proven)) = log_in(acts_as) else { panic!("{acts_as:?} is rejected") };
         assert_eq!((proven.principal.as_str(), proven.expires), ("User:ada", Some(Timestamp(9))));
     }
     assert!(!matches!(log_in("a=bob"), Ok(Step::Proven(_))));
 }
 
-/// KIP-684.
+/// KIP-684: a `SASL_SSL` listener ignores the global `ssl.client.auth`, and honours only the listener-prefixed
+/// setting.
 #[test]
 fn a_sasl_listener_asks_for_certificates_only_by_its_own_setting() {
     let client_auth = |protocol: &str, setting: &str| {

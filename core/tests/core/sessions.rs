@@ -1,4 +1,4 @@
-//! Each kind of session takes its requests once and in order.
+//! Tests that fetch sessions, share sessions and replica sessions accept each request only once and in order.
 
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{Begun, FetchPartition, SessionRequest, Sessions, SessionsLimits, TopicKey};
@@ -24,7 +24,7 @@ pub(crate) fn a_fetch_session_takes_each_epoch_once() {
         let request = SessionRequest { session_id, epoch, uses_topic_ids: true };
         sessions.begin(Instant::ZERO, request, vec![partition], &[], &mut Vec::new())
     };
-    let Ok(Begun::Session { id, .. }) = begin(0, 0) else { panic!("there is room for a session") };
+    let Ok(Begun::Session { id, .. }) = begin(0, 0) else { panic!("the cache has capacity for a session") };
     assert_eq!(begin(id.0, 1).err(), None);
     assert_eq!(begin(id.0, 1).err(), Some(ErrorCode::InvalidFetchSessionEpoch), "KIP-227");
     assert_eq!(begin(id.0, 2).err(), None);
@@ -56,7 +56,7 @@ pub(crate) fn a_replica_session_takes_only_the_next_fetch_of_the_newest_process(
     };
     assert_eq!(refusal(5, 1, 0), None);
     assert_eq!(refusal(5, 1, 0), Some(SessionRefusal::Stale), "a copy of the first fetch");
-    assert_eq!(refusal(4, 9, 0), Some(SessionRefusal::Stale), "the process before");
-    assert_eq!(refusal(5, 1, 2), Some(SessionRefusal::Unknown), "what fetch 1 changed is lost");
+    assert_eq!(refusal(4, 9, 0), Some(SessionRefusal::Stale), "a fetch from a previous incarnation");
+    assert_eq!(refusal(5, 1, 2), Some(SessionRefusal::Unknown), "the changes in fetch 1 are lost");
     assert_eq!(refusal(5, 1, 1), None);
 }

@@ -1,4 +1,5 @@
-//! Share partitions: who gets which record, how often, and what the next leader knows of it.
+//! Tests share partitions: which member acquires which record, how often records are delivered, and which state
+//! survives a leader change.
 
 use highwater_core::ids::{Offset, Token};
 use highwater_core::machine::{Machine, Outbox};
@@ -15,7 +16,8 @@ use std::time::Duration;
 const A: Holder = Holder(1);
 const B: Holder = Holder(2);
 
-/// A share partition over a log whose batches have ten records each, with a store that answers when it is told to.
+/// A share partition under test, with a simulated log of ten-record batches and a simulated share coordinator
+/// that completes writes only when the test calls `complete_writes`.
 struct World {
     partition: SharePartition,
     out: Outbox<Effect>,
@@ -51,10 +53,10 @@ impl World {
         assert_eq!(
             world.partition.next_read(world.now()),
             None,
-            "the next leader would not know where to begin"
+            "no reads before the start offset is persisted for the next leader"
         );
         world.store();
-        assert_eq!(std::mem::take(&mut world.wakes), 1, "now it begins");
+        assert_eq!(std::mem::take(&mut world.wakes), 1, "the partition becomes readable");
         world
     }
 
@@ -78,7 +80,7 @@ impl World {
             match effect {
                 Effect::Acquired { acquired, .. } => self.acquired = acquired,
                 Effect::Acknowledged { token, result } => {
-                    assert!(self.answers.insert(token, result).is_none(), "one answer for each");
+                    assert!(self.answers.insert(token, result).is_none(), "each acknowledgement gets one reply");
                 }
                 Effect::Store(store) => self.storing = Some(store),
                 Effect::Bury(letters) => self.buried.extend(letters),
@@ -88,7 +90,7 @@ impl World {
         }
     }
 
-    /// Time passes, and every deadline has its turn.
+    /// Advances the clock by `duration`, and fires each timeout at its deadline.
     fn pass(&mut self, by: Duration) {
         let until = self.now + by;
         while let Some(next) = self.partition.next_timeout()
@@ -100,7 +102,7 @@ impl World {
         self.now = until;
     }
 
-    /// The store has everything that it was told.
+    /// Applies and confirms pending state writes until the partition requests no more.
     fn store(&mut self) {
         while let Some(store) = self.storing.take() {
             apply(&mut self.stored, &store);
@@ -140,7 +142,8 @@ impl World {
         self.answers.get(&token).copied()
     }
 
-    /// Another leader goes on from what was stored.
+    /// Simulates a leader change: replaces the partition with a new one built from the persisted state, and
+    /// drops the pending write.
     fn fail_over(&mut self) {
         let settings = self.partition_settings();
         self.partition = SharePartition::new(settings, &self.stored);
@@ -157,7 +160,7 @@ fn settings() -> ShareSettings {
     ShareSettings { lock_duration: Duration::from_secs(10), deliveries_max: 3, ..ShareSettings::default() }
 }
 
-/// Takes a write, as the coordinator does.
+/// Applies a state write to the persisted state, as the share coordinator does.
 fn apply(stored: &mut StoredState, store: &Store) {
     stored.revision = store.revision;
     stored.start = store.start;
@@ -174,11 +177,11 @@ fn apply(stored: &mut StoredState, store: &Store) {
 fn members_divide_the_records_of_a_partition() {
     let mut world = World::new(settings());
     world.log_end = 40;
-    assert_eq!(world.acquire_up_to(A, 15, false), [(0, 9, 1), (10, 19, 1)], "batches come whole");
+    assert_eq!(world.acquire_up_to(A, 15, false), [(0, 9, 1), (10, 19, 1)], "complete batches are acquired");
     assert_eq!(
         world.acquire_up_to(B, 15, true),
         [(20, 29, 1), (30, 34, 1)],
-        "or cut, where the limit is strict"
+        "a strict limit splits a batch"
     );
     assert_eq!(world.acquire(A), [(35, 39, 1)]);
     assert_eq!(world.acquire(B), []);
@@ -195,7 +198,7 @@ fn an_acknowledgement_is_answered_once_it_is_stored_and_holds_for_the_next_leade
     assert_eq!(world.answer(token), Some(Ok(())));
     assert_eq!(world.partition.runs().start(), Offset(10));
     world.fail_over();
-    assert_eq!(world.acquire(B), [(10, 19, 2)], "what A had is free, and what it accepted is done");
+    assert_eq!(world.acquire(B), [(10, 19, 2)], "A's locked records are available again, and its accepted records are not");
 }
 
 #[test]
@@ -218,7 +221,7 @@ fn room_for_more_records_is_news() {
     assert_eq!(
         (world.partition.next_read(world.now()), world.wakes),
         (None, 0),
-        "the group has all it may have"
+        "the group has reached its lock limit"
     );
     world.acknowledge(A, 0, 0, &[Kind::Accept]);
     assert_eq!(world.wakes, 1);
@@ -248,7 +251,7 @@ fn a_released_record_comes_again_until_it_was_delivered_too_often() {
         assert_eq!(world.partition.next_read(world.now()), Some(Offset(1)));
         world.store();
     }
-    assert_eq!(world.acquire(A), [(0, 0, 3)], "its last delivery is its own");
+    assert_eq!(world.acquire(A), [(0, 0, 3)], "a record is delivered alone on its last attempt");
     world.acknowledge(A, 0, 0, &[Kind::Release]);
     world.store();
     assert_eq!(world.acquire(A), [(1, 9, 1)]);
@@ -277,7 +280,7 @@ fn a_lock_ends_and_a_session_ends() {
     assert_eq!(world.acquire(B), [(10, 19, 1)]);
     world.pass(Duration::from_secs(5));
     let renewed = world.acknowledge(B, 10, 19, &[Kind::Renew]);
-    assert_eq!(world.answer(renewed), Some(Ok(())), "more time is nothing to store");
+    assert_eq!(world.answer(renewed), Some(Ok(())), "a renewal needs no write");
     world.pass(Duration::from_secs(6));
     world.store();
     assert_eq!(world.acquire(B), [(0, 9, 2)]);
@@ -286,8 +289,8 @@ fn a_lock_ends_and_a_session_ends() {
     let wakes = world.wakes;
     world.input(Input::Release(B));
     world.store();
-    assert_eq!(world.wakes, wakes + 1, "whoever waits hears of it");
-    assert_eq!(world.acquire(A), [(0, 0, 3)], "a record's last delivery is its own");
+    assert_eq!(world.wakes, wakes + 1, "waiters are woken");
+    assert_eq!(world.acquire(A), [(0, 0, 3)], "a record is delivered alone on its last attempt");
     assert_eq!(world.acquire(A), [(1, 1, 3)]);
 }
 
@@ -300,7 +303,7 @@ fn a_group_may_give_nobody_more_time() {
     assert_eq!(world.answer(renewed), Some(Err(AcknowledgementError::NoRenewal)));
     world.pass(Duration::from_secs(11));
     world.store();
-    assert_eq!(world.acquire(B), [(0, 9, 2)], "its time was over");
+    assert_eq!(world.acquire(B), [(0, 9, 2)], "the lock has expired");
 }
 
 #[test]
@@ -326,7 +329,7 @@ fn one_wrong_range_undoes_the_whole_request() {
         world.token += 1;
         let token = Token(world.token);
         world.input(Input::Acknowledge { token, by: A, acknowledgements });
-        let told = world.answer(token).expect("refused at once").expect_err("refused");
+        let told = world.answer(token).expect("the reply is immediate").expect_err("refused");
         assert_eq!(told.code(), error.code());
     }
     assert_eq!(world.partition.held(), 10);
@@ -344,13 +347,13 @@ fn a_rejected_record_leaves_the_group_only_with_its_dead_letter() {
     let told = |why| Bury { first: Offset(1), last: Offset(1), deliveries: 1, of: Death::Rejected, why };
     let letter = told(Why::Untold);
     assert_eq!(world.buried, std::slice::from_ref(&letter));
-    assert_eq!(world.partition.runs().start(), Offset(1), "it is still there");
+    assert_eq!(world.partition.runs().start(), Offset(1), "the rejected record is not finished yet");
     world.input(Input::BuryFailed(vec![letter.clone()]));
     world.pass(Duration::from_secs(1));
-    assert_eq!(world.buried, [letter.clone(), letter.clone()], "written again");
+    assert_eq!(world.buried, [letter.clone(), letter.clone()], "the failed write is retried");
     world.fail_over();
     let lost = told(Why::Lost);
-    assert_eq!(world.buried, [letter.clone(), letter, lost.clone()], "and by the next leader");
+    assert_eq!(world.buried, [letter.clone(), letter, lost.clone()], "the next leader also retries the write");
     world.input(Input::Buried(vec![lost]));
     world.store();
     assert_eq!(world.partition.runs().start(), Offset(3));
@@ -403,7 +406,7 @@ fn a_group_that_gives_up_too_much_pauses() {
     world.pass(Duration::from_secs(41));
     assert_eq!(world.partition.figures(world.now()).paused, None);
     world.store();
-    assert!(world.wakes > wakes, "those who wait hear of the end");
+    assert!(world.wakes > wakes, "waiters are woken when the pause ends");
     assert!(!world.acquire(B).is_empty());
 }
 
@@ -470,10 +473,10 @@ fn operators_see_who_has_what_and_how_often_it_was_tried() {
         paused: None,
         deliveries: SortedMap::from([(1, 18)]),
     };
-    assert_eq!(figures, seen, "a renewed lock is as old as before");
+    assert_eq!(figures, seen, "a renewal does not reset the age of a lock");
     let stored = world.stored.figures();
     let kept = ShareFigures { dying: 1, deliveries: SortedMap::from([(1, 18)]), ..ShareFigures::default() };
-    assert_eq!(stored, kept, "who has what is not kept");
+    assert_eq!(stored, kept, "locks are not persisted");
     world.pass(Duration::from_secs(3));
     assert_eq!(world.acquire(B), [(2, 3, 2)]);
     let figures = world.partition.figures(world.now()).and(&seen);
@@ -497,18 +500,19 @@ fn an_answer_that_cannot_be_stored_in_time_is_an_error_and_holds_all_the_same() 
     world.log_end = 10;
     world.acquire(A);
     let token = world.acknowledge(A, 0, 9, &[Kind::Accept]);
-    let store = world.storing.clone().expect("it is to be stored");
+    let store = world.storing.clone().expect("a write is pending");
     world.input(Input::StoreFailed(store.revision));
     world.pass(Duration::from_secs(6));
     assert!(matches!(world.answer(token), Some(Err(AcknowledgementError::NotStored(_)))));
-    assert_eq!(world.storing, Some(store), "the same again: it may have been stored");
+    assert_eq!(world.storing, Some(store), "the same write is retried, because the first attempt may have succeeded");
     world.pass(Duration::from_secs(20));
     world.store();
     assert_eq!(world.acquire(B), []);
 }
 
-/// Members come, work, forget and go; the store is slow; leaders change. No record is held by two, none that was
-/// accepted or rejected comes back, none comes more often than it may, and in the end none is left.
+/// Randomized test: members acquire and acknowledge records and leave, state writes are delayed, and leaders
+/// change. Checks that no record is locked by two members, that no accepted or rejected record is redelivered,
+/// that the delivery limit is respected, and that every record is eventually finished.
 #[test]
 fn every_record_ends_once() {
     for seed in 0..40 {
@@ -528,11 +532,11 @@ fn every_record_ends_once() {
                     for (first, last, deliveries) in world.acquire_up_to(member, 1 + below(12) as usize, true)
                     {
                         for offset in first..=last {
-                            assert!(!finished.contains(&offset), "seed {seed}: {offset} was done");
+                            assert!(!finished.contains(&offset), "seed {seed}: {offset} was already finished");
                             let before = held.insert(offset, member);
                             assert_eq!(before, None, "seed {seed}, step {step}: {offset} has two members");
                             delivered.insert(offset, deliveries);
-                            assert!(deliveries <= 3, "seed {seed}: {offset} comes too often");
+                            assert!(deliveries <= 3, "seed {seed}: {offset} exceeds the delivery limit");
                         }
                     }
                 }
@@ -540,7 +544,7 @@ fn every_record_ends_once() {
                     let Some((first, _)) = held.iter().find(|(_, by)| **by == member) else { continue };
                     let first = *first;
                     let last = (first..).take_while(|at| held.get(at) == Some(&member)).take(5).last();
-                    let last = last.expect("the first is held");
+                    let last = last.expect("the first offset is locked");
                     let kind = [Kind::Accept, Kind::Accept, Kind::Release, Kind::Reject][below(4) as usize];
                     let token = world.acknowledge(member, first, last, &[kind]);
                     held.retain(|at, _| !(first..=last).contains(at));

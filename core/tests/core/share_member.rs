@@ -1,4 +1,4 @@
-//! A member of a share group as a client drives it: against brokers that keep records, lose answers and die.
+//! Tests the client's share group member against simulated brokers that lock records, lose responses and fail.
 
 use bytes::Bytes;
 use highwater_core::batch::{Builder, Codec};
@@ -30,7 +30,7 @@ fn settings() -> Settings {
     }
 }
 
-/// What has become of a record.
+/// The state of a record in a simulated broker: available, locked until the given instant, or finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Free,
@@ -38,7 +38,8 @@ enum Fate {
     Done,
 }
 
-/// A partition, and the one member's session with its leader.
+/// A partition in the simulated cluster: its leader, the state of each record, and the encoded batch that
+/// fetches return.
 #[derive(Debug)]
 struct Partition {
     leader: i32,
@@ -46,20 +47,23 @@ struct Partition {
     log: Bytes,
 }
 
+/// The member's share session at one simulated broker: the next expected epoch and the indexes of the
+/// partitions to fetch.
 #[derive(Debug, Default)]
 struct Session {
     epoch: i32,
     reads: Vec<i32>,
 }
 
-/// The member with its brokers, one step after the other.
+/// The share group member under test together with its simulated brokers. Tests advance it one input or
+/// response at a time.
 struct Story {
     now: Instant,
     member: Member,
     outbox: Outbox<Effect>,
     partitions: Vec<Partition>,
     sessions: SortedMap<i32, Session>,
-    /// Requests on their way.
+    /// The member's requests that have no response yet, oldest first.
     sent: Vec<Effect>,
     records: Vec<SharedRecord>,
     lost: Vec<LostAcknowledgement>,
@@ -69,7 +73,8 @@ struct Story {
 }
 
 impl Story {
-    /// Partitions by their leaders, each with so many records.
+    /// Creates a member and a cluster. Each pair in `partitions` gives one partition's leader id and record
+    /// count.
     fn new(settings: Settings, partitions: &[(i32, usize)]) -> Self {
         let partition = |(leader, records): &(i32, usize)| Partition {
             leader: *leader,
@@ -124,7 +129,8 @@ impl Story {
         }
     }
 
-    /// Has the oldest request answered, or its answer lost.
+    /// Processes the oldest in-flight request, if any, and passes the response to the member. If `is_lost`, the
+    /// broker still processes the request, but the member sees a failure.
     fn answer(&mut self, is_lost: bool) {
         if self.sent.is_empty() {
             return;
@@ -156,12 +162,13 @@ impl Story {
                 let answer = self.acknowledge(broker.0, &request);
                 Input::Acknowledged(broker, (!is_lost).then_some(answer))
             }
-            other => panic!("no request: {other:?}"),
+            other => panic!("not a request: {other:?}"),
         };
         self.tell(input);
     }
 
-    /// Answers everything, and whatever comes of it; time stands still.
+    /// Responds to all in-flight requests and to the requests that follow from them, up to 50 in total, without
+    /// advancing the clock.
     fn answer_all(&mut self) {
         for _ in 0..50 {
             self.answer(false);
@@ -294,7 +301,7 @@ fn broker_of(sent: &Effect) -> Option<BrokerId> {
     }
 }
 
-/// What the member has with a broker goes back.
+/// Releases the member's locks in all of `partitions` that `broker` leads.
 fn release(partitions: &mut [Partition], broker: i32) {
     let led = partitions.iter_mut().filter(|partition| partition.leader == broker);
     for fate in led.flat_map(|partition| &mut partition.records) {
@@ -328,7 +335,7 @@ fn fetches(story: &Story) -> Vec<(i32, i32, u64)> {
 fn acknowledgements_of_neighbours_leave_together_with_the_next_fetch() {
     let mut story = Story::new(settings(), &[(1, 6)]);
     story.answer_all();
-    assert_eq!(story.records.len(), 0, "nothing is taken before the application wants it");
+    assert_eq!(story.records.len(), 0, "no record is fetched before the application requests one");
     story.tell(Input::Want(5));
     story.answer_all();
     let records = std::mem::take(&mut story.records);
@@ -338,7 +345,7 @@ fn acknowledgements_of_neighbours_leave_together_with_the_next_fetch() {
         let kind = if kind == 1 { AcknowledgeType::Accept } else { AcknowledgeType::Release };
         story.tell(Input::Acknowledge(record.delivery, kind));
     }
-    assert_eq!(story.sent, [], "they wait for company");
+    assert_eq!(story.sent, [], "the acknowledgements wait for the next fetch");
     story.tell(Input::Want(7));
     let Some(Effect::Fetch(_, request)) = story.sent.first() else { panic!("{:?}", story.sent) };
     let batches = &request.topics[0].partitions[0].acknowledgement_batches;
@@ -369,7 +376,7 @@ fn neighbours_that_failed_for_different_reasons_are_told_apart() {
     let expected = [(0, 0, -1, ""), (1, 2, 3, "no price"), (3, 3, 3, "no till")];
     assert_eq!(shown.collect::<Vec<_>>(), expected);
     let plain = AcknowledgementBatch { acknowledge_types: vec![3], ..Default::default() };
-    assert_eq!(batches[0], plain, "a broker of another make sees nothing unusual");
+    assert_eq!(batches[0], plain, "without a reason, the batch is standard Kafka");
 }
 
 #[test]
@@ -389,7 +396,7 @@ fn a_commit_waits_for_what_was_said_and_nothing_else() {
     let mut story = Story::new(settings(), &[(1, 2), (2, 0)]);
     story.answer_all();
     story.tell(Input::Commit(Token(1)));
-    assert_eq!(story.committed, [Token(1)], "there was nothing to say");
+    assert_eq!(story.committed, [Token(1)], "no acknowledgement was pending");
     story.tell(Input::Want(4));
     story.answer_all();
     let delivery = story.records[0].delivery;
@@ -400,7 +407,7 @@ fn a_commit_waits_for_what_was_said_and_nothing_else() {
     story.answer_all();
     assert_eq!((story.committed.last(), story.done()), (Some(&Token(2)), 1));
     story.tell(Input::Acknowledge(delivery, AcknowledgeType::Accept));
-    assert_eq!(story.lost.pop().map(|lost| lost.error), Some(ErrorCode::InvalidRecordState), "said twice");
+    assert_eq!(story.lost.pop().map(|lost| lost.error), Some(ErrorCode::InvalidRecordState), "acknowledged twice");
 }
 
 #[test]
@@ -409,10 +416,10 @@ fn a_commit_ends_although_its_record_comes_again_before_it_is_said() {
     story.answer_all();
     story.tell(Input::Want(2));
     story.answer(false);
-    assert_eq!(fetches(&story).len(), 1, "one more record is wanted");
+    assert_eq!(fetches(&story).len(), 1, "one more record is requested");
     story.tell(Input::Acknowledge(story.records[0].delivery, AcknowledgeType::Accept));
     story.tell(Input::Commit(Token(1)));
-    // The leader has begun anew, and knows of no locks.
+    // The leader has restarted and lost its locks.
     story.partitions[0].records[0] = Fate::Free;
     story.answer(false);
     assert_eq!((story.records.len(), story.lost.len(), &story.committed[..]), (2, 1, &[Token(1)][..]));
@@ -423,10 +430,10 @@ fn a_broker_with_records_is_asked_for_most() {
     let mut story = Story::new(settings(), &[(1, 100), (2, 0), (3, 0)]);
     story.answer_all();
     story.tell(Input::Want(9));
-    assert_eq!(fetches(&story), [(1, 3, 500), (2, 3, 500), (3, 3, 500)], "nobody knows who has records");
+    assert_eq!(fetches(&story), [(1, 3, 500), (2, 3, 500), (3, 3, 500)], "the demand is split evenly at first");
     story.answer(false);
     story.tell(Input::Want(12));
-    assert_eq!(fetches(&story).last(), Some(&(1, 3, 100)), "the others may still have some");
+    assert_eq!(fetches(&story).last(), Some(&(1, 3, 100)), "the other brokers may still return records");
     story.tell(Input::Want(0));
     story.answer_all();
     story.tell(Input::Want(24));
@@ -434,7 +441,7 @@ fn a_broker_with_records_is_asked_for_most() {
     story.answer(false);
     story.pass(Duration::from_millis(100));
     story.tell(Input::Want(34));
-    assert_eq!(fetches(&story), [(2, 3, 0), (3, 2, 0), (1, 5, 100)], "the others are looked at now and then");
+    assert_eq!(fetches(&story), [(2, 3, 0), (3, 2, 0), (1, 5, 100)], "the empty brokers are polled periodically");
 }
 
 #[test]
@@ -444,7 +451,7 @@ fn with_a_broker_goes_what_the_member_had_there() {
     story.tell(Input::Want(3));
     story.answer_all();
     let records = std::mem::take(&mut story.records);
-    let gone = records.iter().find(|record| record.lane.partition.0 == 0).expect("it was asked for");
+    let gone = records.iter().find(|record| record.lane.partition.0 == 0).expect("partition 0 was fetched");
     story.tell(Input::Acknowledge(gone.delivery, AcknowledgeType::Accept));
     story.tell(Input::Commit(Token(1)));
     story.partitions[0].leader = 2;
@@ -510,11 +517,12 @@ fn who_leaves_while_the_coordinator_changes_says_so_to_the_next_one() {
             story.pass(Duration::from_millis(100));
         }
         story.answer_all();
-        assert_eq!((story.is_closed, story.has_left), (true, has_left), "{lost} answers are lost");
+        assert_eq!((story.is_closed, story.has_left), (true, has_left), "{lost} responses are lost");
     }
 }
 
-/// Whatever is lost on the way, every record is done in the end, and never does the member have more than was wanted.
+/// Randomized test: despite lost responses and leader changes, every record is eventually finished, and the
+/// member never delivers more records than the application requested.
 #[test]
 fn everything_gets_done_whatever_is_lost() {
     for seed in 0..50 {
@@ -551,7 +559,7 @@ fn everything_gets_done_whatever_is_lost() {
                 4 => story.pass(Duration::from_millis(below(200))),
                 _ => story.answer(has_trouble && below(30) == 0),
             }
-            assert!(taken + story.records.len() as u64 <= wanted_most, "seed {seed}: more than was wanted");
+            assert!(taken + story.records.len() as u64 <= wanted_most, "seed {seed}: more records than requested");
             if story.done() == all && !has_trouble {
                 break;
             }

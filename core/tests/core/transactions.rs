@@ -1,4 +1,4 @@
-//! The transaction coordinator in its shard, which decides when an answer may leave.
+//! Tests the transaction coordinator together with its shard, which decides when a reply may be sent.
 
 use highwater_core::batch::Marker;
 use highwater_core::coordinator::transaction::questions::{Applicant, End, Init, TransactionResult};
@@ -8,7 +8,8 @@ use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Token}
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::time::Now;
 
-/// A deposed coordinator does not know the producer's newest epoch, and would refuse a healthy producer (O25).
+/// A deposed coordinator does not know the producer's newest epoch, and would reject a healthy producer (O25).
+/// A rejection therefore waits for a committed write.
 #[test]
 pub(crate) fn a_refusal_waits_until_a_write_shows_that_the_coordinator_still_leads() {
     let coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1000);

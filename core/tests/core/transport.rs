@@ -1,4 +1,5 @@
-//! Frames and hellos: the bytes that released versions sent, what is given back whole, and what is refused.
+//! Tests the peer transport's frames and handshake messages: byte compatibility with released versions, round
+//! trips, and the rejection of invalid input.
 
 use bytes::Bytes;
 use highwater_core::ids::BrokerId;
@@ -22,7 +23,7 @@ fn fetch_reply() -> Frame {
     Frame::with_payload(FrameKind::ReplicaFetchReply, 2, &b"header"[..], payload)
 }
 
-/// Without its length prefix.
+/// Returns the encoding of `frame` without its length prefix.
 fn content(frame: &Frame) -> Bytes {
     Format::V1.encode(frame).slice(FRAME_LENGTH_BYTES..)
 }
@@ -51,7 +52,7 @@ fn frames_of_released_versions() {
         assert_eq!(Format::V1.decode(content(&frame)), Ok(frame));
     }
     for (code, kind) in (1..).zip(FrameKind::ALL) {
-        assert_eq!(kind.code(), code, "codes stay what they were");
+        assert_eq!(kind.code(), code, "frame kind codes must not change");
         assert_eq!(FrameKind::of(code), Some(kind));
     }
 }
@@ -111,11 +112,11 @@ fn who_asks_for_nobody_is_told_where_others_are() {
     let others = vec![(BrokerId(1), one), (BrokerId(3), three)];
     assert_eq!(HelloAnswer::decode(&encoded), Ok(Some((answer.clone(), others, encoded.len()))));
 
-    // As many as there is room for, and none that no hello may name.
+    // The reply lists as many addresses as fit, and omits host names that are too long for a hello.
     let (long, endless) = (at(&"x".repeat(200), 1), at(&"x".repeat(256), 1));
     let many = (0..9).flat_map(|id| [(BrokerId(id), &long), (BrokerId(100 + id), &endless)]);
     let encoded = answer.encode(many);
-    let (_, others, bytes) = HelloAnswer::decode(&encoded).expect("it is one").expect("it is whole");
+    let (_, others, bytes) = HelloAnswer::decode(&encoded).expect("the reply is valid").expect("the reply is complete");
     assert!(bytes <= HELLO_BYTES_MAX && bytes > HELLO_BYTES_MAX - 205, "{bytes}");
     assert_eq!(others.iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [0, 1, 2, 3]);
 }
@@ -157,7 +158,7 @@ fn frames_beyond_a_limit_are_not_sent() {
     assert_eq!(parts(FRAME_PARTS_MAX).check(Class::Bulk), Ok(()));
     let many = FRAME_PARTS_MAX + 1;
     assert_eq!(parts(many).check(Class::Bulk), Err(FrameError::Parts(many)));
-    // One shared mebibyte, many times over.
+    // Sixteen parts that share one buffer of 1 MiB.
     let mebibyte = Bytes::from(vec![0; 1 << 20]);
     let heavy = Frame::with_payload(FrameKind::Quorum, 0, Bytes::new(), vec![mebibyte; 16]);
     assert!(matches!(heavy.check(Class::Control), Err(FrameError::Length(_))), "fixed fields count, too");
@@ -168,7 +169,7 @@ fn frames_beyond_a_limit_are_not_sent() {
 fn received_parts_are_slices_of_one_buffer() {
     let bytes = content(&fetch_reply());
     let within = |part: &Bytes| bytes.as_ptr_range().contains(&part.as_ptr());
-    let frame = Format::V1.decode(bytes.clone()).expect("it was just encoded");
+    let frame = Format::V1.decode(bytes.clone()).expect("the frame was just encoded");
     assert!(within(&frame.header) && within(&frame.payload[0]) && within(&frame.payload[2]));
 }
 
@@ -186,7 +187,7 @@ fn a_hello_is_awaited_only_while_it_may_be_one() {
     for cut in 0..bytes.len() {
         assert_eq!(Hello::decode(&bytes[..cut]), Ok(None), "{cut} bytes are not enough");
     }
-    // A Kafka client that was told the wrong port: a length, then ApiVersions.
+    // A Kafka client that connects to the wrong port sends a length, then ApiVersions.
     assert_eq!(Hello::decode(&[0, 0, 0, 0x20, 0, 18]), Err(HelloError::Magic([0, 0, 0, 0x20])));
     assert_eq!(
         Hello::decode(b"G"),
@@ -194,11 +195,11 @@ fn a_hello_is_awaited_only_while_it_may_be_one() {
         "an HTTP client, at its first byte"
     );
     assert_eq!(Hello::decode(b"HWP1\xff\xff"), Err(HelloError::Length(6 + 0xffff)));
-    assert!(Hello::decode(b"HWP1\x00\x00").is_err(), "whole, and empty");
+    assert!(Hello::decode(b"HWP1\x00\x00").is_err(), "complete but empty");
     // A cluster id of 2^63 bytes.
     let endless = b"HWP1\x00\x0d\x01\x01\x01\xff\xff\xff\xff\xff\xff\xff\xff\x7f\x00";
     assert_eq!(Hello::decode(endless), Err(HelloError::Malformed));
-    assert!(bytes.len() < HELLO_BYTES_MAX / 2, "room for later releases");
+    assert!(bytes.len() < HELLO_BYTES_MAX / 2, "later releases have space for more fields");
 }
 
 #[test]
@@ -213,7 +214,7 @@ fn notices_of_a_later_release_are_passed_over() {
     assert_eq!(
         Notice::decode(&moved(&"h".repeat(256)).frame()),
         Err(FrameError::Notice),
-        "no name is so long"
+        "the host name is too long"
     );
 }
 

@@ -1,4 +1,4 @@
-//! How records name their schemas.
+//! Tests of the framing that identifies a record's schema, and of schema GUIDs.
 
 use highwater_schema::frame::{self, SchemaId};
 use highwater_schema::{Reference, format_guid, guid, json, parse_guid};
@@ -19,7 +19,7 @@ fn an_id_stands_in_front_or_in_a_header() {
 
 #[test]
 fn the_guid_of_a_bare_text_is_its_md5() {
-    // RFC 1321 has this digest.
+    // The expected digest is a test vector from RFC 1321.
     let digest = guid("abc", &[], None, Some(&json::parse("null").unwrap()));
     assert_eq!(format_guid(&digest), "90015098-3cd2-4fb0-d696-3f7d28e17f72");
     assert_eq!(parse_guid("90015098-3CD2-4fb0-d696-3f7d28e17f72"), Some(digest));

@@ -1,4 +1,4 @@
-//! JSON as Jackson reads and prints it.
+//! Tests that JSON is parsed and printed the way Jackson does it.
 
 use highwater_schema::json::{self, Syntax, java_double, java_float};
 use highwater_schema::limits::DEPTH_MAX;

@@ -1,10 +1,11 @@
-//! Which versions a level asks, and in which direction.
+//! Tests which earlier versions each compatibility level checks, and in which direction.
 
 use highwater_schema::{Kind, Level, check};
 
 use crate::avro::parse;
 
-/// For each level, the index of the version that refuses `new`.
+/// For each level of `Level::ALL`, returns the index in `earlier` of the first version reported as incompatible
+/// with `new`, or `None` if `new` passes.
 fn refusals(new: &str, earlier: [&str; 2]) -> [Option<usize>; 7] {
     let [first, last] = earlier.map(parse);
     Level::ALL.map(|level| check(level, &parse(new), &[&first, &last]).first().map(|(index, _)| *index))

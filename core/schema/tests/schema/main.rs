@@ -1,4 +1,4 @@
-//! The schema crate, through its public interface.
+//! Tests of the schema crate through its public interface.
 
 mod avro;
 mod frames;

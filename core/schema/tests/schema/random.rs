@@ -1,6 +1,6 @@
-//! Seeded choices. A failing test prints its seed.
+//! A seeded random number generator for the randomized tests. A failing test prints its seed.
 
-/// SplitMix64.
+/// A SplitMix64 pseudo-random generator, constructed from its seed.
 pub(crate) struct Random(pub u64);
 
 impl Random {

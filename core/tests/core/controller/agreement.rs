@@ -1,4 +1,5 @@
-//! Brokers whose files differ: the safest value applies, on the leader and on the controller alike.
+//! Tests brokers whose configuration files differ. The safest value must apply, on both the leader and the
+//! controller.
 
 use super::cluster::{End, T, Trio};
 use super::*;
@@ -10,7 +11,8 @@ type File<'a> = &'a [(&'a str, &'a str)];
 const TWO: File<'static> = &[("min.insync.replicas", "2")];
 const UNCLEAN: File<'static> = &[("unclean.leader.election.enable", "true")];
 
-/// The kind of a broker's process.
+/// How a broker process runs: as broker and controller or as broker only, each with its configuration file, or
+/// as an earlier release that announces no settings.
 #[derive(Clone, Copy)]
 enum Process<'a> {
     Combined(File<'a>),
@@ -23,14 +25,16 @@ fn map(file: File<'_>) -> ConfigMap {
 }
 
 impl Trio {
-    /// Brokers 1 and 2 with this file, which the controller has, too, and a topic on both.
+    /// Creates a cluster whose controller and brokers 1 and 2 all use `file`, with one topic replicated on both
+    /// brokers.
     fn pair(file: File<'_>) -> Self {
         let mut trio = Self::new(2, file);
         assert_eq!(trio.solo.create_one(assigned("t", &[(0, &[1, 2])])).error_code, ErrorCode::None);
         trio
     }
 
-    /// A broker stops in good order and comes back as another process. The controller then does what its shell has it do.
+    /// Restarts broker `id` as `process` after a clean shutdown and unfences it. The controller then
+    /// reconsiders elections, as its shell would make it do.
     fn restart(&mut self, id: i32, life: u8, process: Process<'_>) {
         let mut registration = self.registration(id, life, End::Clean);
         registration.announced.features.truncate(1);
@@ -40,8 +44,8 @@ impl Trio {
             Process::OfEarlierRelease => Vec::new(),
         });
         let plan = self.solo.controller.plan_register_broker(self.solo.context(), &registration, false);
-        self.solo.commit(plan).expect("it is registered");
-        self.beat(id).expect("it is let in");
+        self.solo.commit(plan).expect("the broker registers");
+        self.beat(id).expect("the heartbeat is accepted");
         self.reconsider();
     }
 
@@ -50,7 +54,7 @@ impl Trio {
         self.solo.commit(plan);
     }
 
-    /// Broker 1 restarts, and leads again with both in sync.
+    /// Restarts broker 1 as `process`, and makes it leader again with both brokers in the ISR.
     fn restart_leader(&mut self, process: Process<'_>) {
         self.restart(1, 2, process);
         self.alter(2, self.item(&[1, 2])).expect("1 has caught up");
@@ -107,7 +111,7 @@ fn a_broker_that_is_unregistered_counts_no_more() {
     let mut trio = Trio::pair(&[]);
     trio.restart(2, 2, Process::Combined(TWO));
     let plan = trio.solo.controller.plan_unregister_broker(trio.solo.context(), BrokerId(2));
-    trio.solo.commit(plan).expect("it was registered");
+    trio.solo.commit(plan).expect("the broker was registered");
     assert_eq!(trio.topic_with(&[]).insync_replicas_min, 1);
 }
 
@@ -181,7 +185,7 @@ fn one_file_deletes_and_forgets_nothing_that_another_keeps() {
     assert_eq!(patient.broker_session_timeout_ms, 20_000, "a dedicated controller may wait longer");
 
     trio.solo.alter(BROKER, "", &[("log.retention.ms", 0, Some("7"))]);
-    assert_eq!(trio.topic_with(careful).retention_ms, Some(7), "an order comes before all files");
+    assert_eq!(trio.topic_with(careful).retention_ms, Some(7), "a dynamic setting overrides all files");
     let image = trio.solo.image();
     let restored = MetadataImage::restore(&image.snapshot(), image.offset());
     assert!(!restored.has_other_agreement(image));

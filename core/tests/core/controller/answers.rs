@@ -1,4 +1,4 @@
-//! Answers from a committed image.
+//! Tests the responses that are built from a committed metadata image, such as Metadata and DescribeCluster.
 
 use super::*;
 
@@ -35,14 +35,14 @@ fn metadata_says_what_exists_and_what_to_create() {
     );
     assert_eq!(some.auto_create, ["no"]);
     let twice = ask(&solo, Some(vec![by_id(1), wanted("b"), by_id(1), wanted("b")]), 12).response;
-    assert_eq!(twice.topics.len(), 2, "each is answered once");
+    assert_eq!(twice.topics.len(), 2, "duplicate entries appear once");
     let too_old = ask(&solo, Some(vec![by_id(1)]), 11).response;
     assert_eq!(too_old.topics[0].error_code, ErrorCode::InvalidRequest);
-    // while nobody is known to be the controller, whoever answers takes what is for it
+    // While the controller is unknown, the responding broker names itself as the controller.
     let all_topics = MetadataRequest { topics: None, ..Default::default() };
     let asker = Asker { controller: None, ..solo.asker("PLAINTEXT") };
     assert_eq!(answer_metadata(solo.image(), asker, &all_topics, 13).response.controller_id, 1);
-    // through another listener other addresses are told, through an unknown one no leader
+    // Each listener has its own addresses. Through an unknown listener, no broker or leader is reported.
     let request = MetadataRequest { topics: None, ..Default::default() };
     let out = answer_metadata(solo.image(), solo.asker("out"), &request, 13).response;
     assert_eq!(out.brokers[0].host, "out1");
@@ -68,7 +68,7 @@ fn topic_partitions_come_in_pages() {
         let count: usize = page.topics.iter().map(|topic| topic.partitions.len()).sum();
         assert!(count <= 2);
         for topic in &page.topics {
-            let name = topic.name.clone().expect("it has a name");
+            let name = topic.name.clone().expect("the topic has a name");
             seen.extend(
                 topic.partitions.iter().map(|partition| format!("{name}{}", partition.partition_index)),
             );
@@ -84,7 +84,7 @@ fn topic_partitions_come_in_pages() {
         let cursor = Some(Cursor { topic_name: topic_name.into(), partition_index });
         let request = DescribeTopicPartitionsRequest { topics, cursor, response_partition_limit: 2 };
         let page = answer_topic_partitions(solo.image(), solo.asker("PLAINTEXT"), &request);
-        assert_eq!(page.topics[0].error_code, ErrorCode::InvalidRequest, "no answer gave this cursor");
+        assert_eq!(page.topics[0].error_code, ErrorCode::InvalidRequest, "no response can have returned this cursor");
     }
     let names =
         ["c", "nope", "a"].map(|name| DescribeTopicPartitionsRequestTopicRequest { name: name.into() });

@@ -1,4 +1,5 @@
-//! Stories of a cluster: brokers that come, fall silent, stop and return; leaders, ISR and ELR that follow.
+//! Scenario tests of the controller in a multi-broker cluster. Brokers register, time out, shut down and
+//! restart, and the tests check the resulting leader, ISR and ELR.
 
 use super::*;
 use highwater_core::ids::{PartitionEpoch, TopicPartition};
@@ -12,19 +13,20 @@ use highwater_core::metadata::{
 };
 use highwater_core::registration::incarnation;
 
-/// A controller with brokers whose processes are numbered: the incarnation is broker and life.
+/// A controller under test with several simulated brokers. Each broker's incarnation id is derived from its
+/// broker id and an incarnation number that the test chooses.
 pub(super) struct Trio {
     pub(super) solo: Solo,
-    /// How often something was said of the health of replicas.
+    /// The number of replica health reports sent so far, which numbers the next report.
     pub(super) reports: u32,
 }
 
-/// How a broker's last process ended.
+/// How the previous incarnation of a registering broker stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Clean,
     Unclean,
-    /// And with another directory.
+    /// The broker stopped uncleanly and restarts with a new, empty data directory.
     Wiped,
 }
 
@@ -38,13 +40,14 @@ impl Trio {
         solo.commit(cluster);
         let mut trio = Self { solo, reports: 0 };
         for id in 1..=brokers {
-            trio.join(id, 1, End::Clean, false).expect("nobody has the id");
-            trio.beat(id).expect("it is registered");
+            trio.join(id, 1, End::Clean, false).expect("the broker id is free");
+            trio.beat(id).expect("the broker is registered");
         }
         trio
     }
 
-    /// A topic of one partition on brokers 1, 2 and 3, with `min.insync.replicas` 2.
+    /// Creates a cluster of four brokers with `min.insync.replicas` 2, and the topic `t` with one partition on
+    /// brokers 1, 2 and 3.
     pub(super) fn with_topic() -> Self {
         let mut trio = Self::new(4, &[("min.insync.replicas", "2")]);
         let made = trio.solo.create_one(assigned("t", &[(0, &[1, 2, 3])]));
@@ -80,7 +83,8 @@ impl Trio {
         self.solo.commit(plan)
     }
 
-    /// Asks for a level of [`FORMAT_FEATURE`]; 1 is an upgrade, 2 a safe downgrade, 3 an unsafe one.
+    /// Requests `level` for [`FORMAT_FEATURE`] and returns the error code. `upgrade_type` is 1 for an upgrade,
+    /// 2 for a safe downgrade and 3 for an unsafe downgrade.
     pub(super) fn finalize(&mut self, level: i16, upgrade_type: i8) -> ErrorCode {
         let key = FeatureUpdateKey {
             feature: FORMAT_FEATURE.into(),
@@ -93,7 +97,8 @@ impl Trio {
         self.solo.commit(plan).error_code
     }
 
-    /// The cluster was found by a release whose newest level was this one.
+    /// Forces the finalized format level to `level`, as if a release whose newest level is `level` had
+    /// bootstrapped the cluster.
     pub(super) fn found_at(&mut self, level: i16) {
         let records = vec![Record::Feature { name: FORMAT_FEATURE.into(), level }];
         self.solo.commit(Plan { records, response: () });
@@ -114,12 +119,14 @@ impl Trio {
         self.solo.commit(plan).map(|reply| reply.is_fenced)
     }
 
+    /// Sends a heartbeat from broker `id`, which has applied all metadata. Returns whether the broker is fenced
+    /// afterwards.
     pub(super) fn beat(&mut self, id: i32) -> Result<bool, BrokerRefusal> {
         self.heartbeat(id, false, self.solo.image().offset())
     }
 
     pub(super) fn stop(&mut self, id: i32) {
-        self.heartbeat(id, true, self.solo.image().offset()).expect("it is registered");
+        self.heartbeat(id, true, self.solo.image().offset()).expect("the broker is registered");
     }
 
     pub(super) fn fence(&mut self, ids: &[i32]) {
@@ -130,10 +137,11 @@ impl Trio {
 
     pub(super) fn state(&self) -> PartitionState {
         let id = TopicPartition { topic_id: T, partition: PartitionIndex(0) };
-        self.solo.image().partition(id).expect("it exists").clone()
+        self.solo.image().partition(id).expect("the partition exists").clone()
     }
 
-    /// `leader isr elr`, 0 for nobody.
+    /// Formats the test partition's state as `leader isr elr`, for example `1 12 3`. The leader is 0 if there
+    /// is none, and `-` is an empty set.
     pub(super) fn told(&self) -> String {
         let state = self.state();
         let digits = |ids: &[BrokerId]| match ids {
@@ -143,7 +151,8 @@ impl Trio {
         format!("{} {} {}", state.leader.map_or(0, |l| l.0), digits(&state.isr), digits(&state.elr))
     }
 
-    /// What the leader asks for: its ISR, each member in its present life.
+    /// Builds the leader's proposal to change the test partition's ISR to `isr`, with the current leader,
+    /// partition and broker epochs.
     pub(super) fn item(&self, isr: &[i32]) -> AlterPartition {
         let state = self.state();
         AlterPartition {
@@ -166,7 +175,8 @@ impl Trio {
         results.into_iter().next().expect("one for each item").map(drop)
     }
 
-    /// A broker tells that its log failed, or that it made the replica anew.
+    /// Has broker `id` report that its log of the test partition has failed (`is_failed`), or that it has
+    /// recreated the replica.
     pub(super) fn health(&mut self, id: i32, is_failed: bool) -> Result<(), BrokerRefusal> {
         let partition = TopicPartition { topic_id: T, partition: PartitionIndex(0) };
         self.reports += 1;
@@ -180,7 +190,7 @@ impl Trio {
         self.solo.commit(plan)
     }
 
-    /// A broker tells how its disk is, and which logs it has opened again.
+    /// Has broker `id` report its disk fault (`None` if the disk is healthy) and the logs that it has reopened.
     pub(super) fn disk(
         &mut self,
         id: i32,
@@ -218,7 +228,16 @@ impl Trio {
     }
 }
 
-/// Runs a story: words of what happens, and what the partition is then.
+/// Runs a scenario on `ClusterHarness::with_topic`. Each line pairs comma-separated events with the expected
+/// `leader isr elr` afterwards. An event is a verb followed by broker ids as digits:
+///
+/// - `silent`: the controller fences the brokers.
+/// - `beats`, `stops`: the broker sends a heartbeat, or requests a controlled shutdown.
+/// - `returns`, `crashed`, `wiped`: the broker registers again after a clean shutdown, after a crash, or with a
+///   new directory.
+/// - `fails`, `mends`: the broker reports its log as failed, or as recreated.
+/// - `full`, `well`: the broker reports its disk as full, or as healthy.
+/// - `isr`: the leader changes the ISR to these brokers.
 pub(super) fn story(lines: &[(&str, &str)]) {
     let mut trio = Trio::with_topic();
     let mut life = 1;
@@ -238,15 +257,15 @@ pub(super) fn story(lines: &[(&str, &str)]) {
                         "crashed" => End::Unclean,
                         _ => End::Wiped,
                     };
-                    trio.join(ids[0], life, end, false).expect("nobody holds the id");
+                    trio.join(ids[0], life, end, false).expect("the broker id is free");
                 }
-                "fails" => trio.health(ids[0], true).expect("it is registered"),
-                "mends" => trio.health(ids[0], false).expect("it is registered"),
-                "full" => trio.disk(ids[0], Some(DiskFault::Full), Vec::new()).expect("it is registered"),
-                "well" => trio.disk(ids[0], None, Vec::new()).expect("it is registered"),
-                "beats" => drop(trio.beat(ids[0]).expect("it is registered")),
+                "fails" => trio.health(ids[0], true).expect("the broker is registered"),
+                "mends" => trio.health(ids[0], false).expect("the broker is registered"),
+                "full" => trio.disk(ids[0], Some(DiskFault::Full), Vec::new()).expect("the broker is registered"),
+                "well" => trio.disk(ids[0], None, Vec::new()).expect("the broker is registered"),
+                "beats" => drop(trio.beat(ids[0]).expect("the broker is registered")),
                 "isr" => {
-                    let leader = trio.state().leader.expect("somebody leads").0;
+                    let leader = trio.state().leader.expect("the partition has a leader").0;
                     let item = trio.item(&ids);
                     trio.alter(leader, item).unwrap_or_else(|why| panic!("line {at}: {why}"));
                 }
@@ -284,11 +303,13 @@ fn below_the_minimum_whoever_leaves_stays_eligible_and_above_it_nobody_is() {
     ]);
 }
 
-/// The last replica standing loses its tail in a power cut: the others, who have everything that was acknowledged, lead.
+/// The last ISR member loses the tail of its log in a power loss. The ELR members, which have all acknowledged
+/// records, must be elected instead.
 #[test]
 pub(crate) fn whoever_crashed_leads_only_if_there_is_nobody_else() {
     story(&[("isr 1", "1 1 23"), ("crashed 1", "2 2 3"), ("beats 1", "2 2 3"), ("isr 12", "2 12 -")]);
-    // All crashed, so the last one to return leads: each has what was acknowledged, unless too many lost power at once.
+    // All replicas crashed, so the last to return becomes leader. Each has the acknowledged records, unless too
+    // many lost power at once.
     story(&[
         ("silent 123", "0 - 123"),
         ("crashed 1", "0 - 23"),
@@ -334,18 +355,18 @@ fn a_stopping_broker_is_not_let_in_again_before_it_registers() {
 pub(crate) fn registrations_by_life_directory_and_epoch() {
     let mut trio = Trio::with_topic();
     let first = trio.epoch(1);
-    assert_eq!(trio.join(1, 1, End::Clean, true), Ok(first), "the same life keeps its epoch");
-    assert_eq!(trio.told(), "1 123 -", "and what it leads");
+    assert_eq!(trio.join(1, 1, End::Clean, true), Ok(first), "the same incarnation retains its epoch");
+    assert_eq!(trio.told(), "1 123 -", "the same incarnation retains its leadership");
     assert_eq!(
         trio.join(1, 2, End::Wiped, true),
         Err(BrokerRefusal::DuplicateRegistration),
-        "another directory, while this one lives"
+        "another directory, while the registered broker is alive"
     );
-    let second = trio.join(1, 2, End::Unclean, true).expect("the same directory: the one before is gone");
+    let second = trio.join(1, 2, End::Unclean, true).expect("the same directory: the previous incarnation has stopped");
     assert!(second > first);
     assert_eq!(trio.told(), "2 23 -");
     trio.fence(&[1]);
-    assert!(trio.join(1, 3, End::Wiped, true).is_ok(), "whoever is fenced can be replaced");
+    assert!(trio.join(1, 3, End::Wiped, true).is_ok(), "a fenced broker can be replaced");
     let stale = BrokerHeartbeat {
         broker_epoch: second,
         metadata_offset: Offset(1000),
@@ -358,7 +379,8 @@ pub(crate) fn registrations_by_life_directory_and_epoch() {
     assert_eq!(nobody.response, Err(BrokerRefusal::NotRegistered));
 }
 
-/// The request of a process that ended long ago would make of the one that runs one that lost something.
+/// A delayed registration request from a dead incarnation must not replace the current registration. Otherwise
+/// the running broker would be treated as having lost records.
 #[test]
 fn a_late_request_to_register_ends_no_registration() {
     let mut trio = Trio::with_topic();
@@ -369,37 +391,39 @@ fn a_late_request_to_register_ends_no_registration() {
         trio.solo.commit(plan)
     };
     let first = trio.epoch(1);
-    let second = register(&mut trio, Some(first), 2).expect("its directory knows the first");
+    let second = register(&mut trio, Some(first), 2).expect("the directory persisted the first epoch");
     let late = |trio: &mut Trio| register(trio, None, 1);
-    assert!(late(&mut trio).is_ok(), "nobody counts on the second before it is let in");
-    let third = register(&mut trio, Some(second), 3).expect("its directory knows the second");
-    trio.beat(1).expect("it is registered");
+    assert!(late(&mut trio).is_ok(), "nothing depends on the second registration before it is unfenced");
+    let third = register(&mut trio, Some(second), 3).expect("the directory persisted the second epoch");
+    trio.beat(1).expect("the broker is registered");
     let alone = trio.item(&[1, 2, 3]);
     trio.alter(2, alone).expect("all are active");
     assert_eq!(trio.told(), "2 123 -");
     assert_eq!(late(&mut trio), Err(BrokerRefusal::DuplicateRegistration));
     assert_eq!(register(&mut trio, Some(first), 2), Err(BrokerRefusal::DuplicateRegistration));
     assert_eq!((trio.told().as_str(), trio.epoch(1)), ("2 123 -", third));
-    // Of the third nothing is heard any more, though nobody has fenced it: its directory may not remember it.
+    // The third incarnation has stopped sending heartbeats but is not fenced yet. Its directory may not have
+    // persisted its epoch, so a registration without one is accepted.
     let mut forgetful = trio.registration(1, 1, End::Unclean);
     forgetful.incarnation = incarnation(None, [4; 8]);
     let plan = trio.solo.controller.plan_register_broker(trio.solo.context(), &forgetful, false);
     assert!(plan.response.is_ok_and(|epoch| epoch > third));
     trio.fence(&[1]);
-    assert!(late(&mut trio).is_ok(), "it may be a directory that could not remember");
-    assert!(register(&mut trio, Some(third), 4).is_ok(), "whoever runs registers anew");
+    assert!(late(&mut trio).is_ok(), "the directory may have failed to persist its epoch");
+    assert!(register(&mut trio, Some(third), 4).is_ok(), "the running incarnation registers again");
 }
 
 #[test]
 pub(crate) fn a_broker_is_let_in_once_it_has_applied_its_registration() {
     let mut trio = Trio::with_topic();
-    trio.join(1, 2, End::Clean, false).expect("nobody holds the id");
+    trio.join(1, 2, End::Clean, false).expect("the broker id is free");
     let epoch = trio.epoch(1);
     assert_eq!(trio.heartbeat(1, false, Offset(epoch.0 - 1)), Ok(true));
     assert_eq!(trio.heartbeat(1, false, Offset(epoch.0)), Ok(false));
 }
 
-/// With a lease and old metadata, it would say as a leader that an acknowledged schema or offset is not there.
+/// A broker that regained its lease with metadata from before its fencing would act as leader, and could report
+/// an acknowledged schema or offset as missing.
 #[test]
 fn a_fenced_broker_is_let_in_once_it_knows_that_it_was_fenced() {
     for is_controller_new in [false, true] {
@@ -438,21 +462,21 @@ pub(crate) fn isr_changes_are_compare_and_set() {
     assert_eq!(trio.alter(1, small), Err(AlterPartitionRefusal::StalePartitionEpoch), "a request sent twice");
     assert_eq!(trio.alter(1, late.clone()), Err(AlterPartitionRefusal::StalePartitionEpoch));
     trio.fence(&[1]);
-    trio.beat(1).expect("it is back at once");
+    trio.beat(1).expect("the broker is unfenced immediately");
     assert_eq!(trio.told(), "2 2 1");
     assert_eq!(trio.alter(1, late), Err(AlterPartitionRefusal::FencedLeaderEpoch), "a deposed leader");
     let of_a_follower = trio.item(&[1, 2]);
     assert_eq!(trio.alter(1, of_a_follower), Err(AlterPartitionRefusal::InvalidRequest));
     let before_restart = trio.item(&[1, 2]);
-    trio.join(1, 2, End::Unclean, false).expect("nobody holds the id");
-    assert_eq!(trio.told(), "2 2 -", "what it caught up with may be gone");
+    trio.join(1, 2, End::Unclean, false).expect("the broker id is free");
+    assert_eq!(trio.told(), "2 2 -", "the crashed broker may have lost records");
     let mut item = AlterPartition { partition_epoch: trio.state().partition_epoch, ..before_restart };
-    assert_eq!(trio.alter(2, item.clone()), Err(AlterPartitionRefusal::IneligibleReplica), "it is fenced");
-    trio.beat(1).expect("it is registered");
+    assert_eq!(trio.alter(2, item.clone()), Err(AlterPartitionRefusal::IneligibleReplica), "broker 1 is fenced");
+    trio.beat(1).expect("the broker is registered");
     assert_eq!(
         trio.alter(2, item.clone()),
         Err(AlterPartitionRefusal::IneligibleReplica),
-        "it has restarted"
+        "broker 1 has restarted"
     );
     item.isr[0].epoch = trio.epoch(1);
     assert_eq!(trio.alter(2, item), Ok(()));
@@ -484,18 +508,18 @@ fn elections_on_request() {
     assert_eq!(trio.elect(0), ErrorCode::ElectionNotNeeded);
     trio.fence(&[1]);
     assert_eq!(trio.elect(0), ErrorCode::PreferredLeaderNotAvailable);
-    trio.beat(1).expect("it is registered");
+    trio.beat(1).expect("the broker is registered");
     let all = trio.item(&[1, 2, 3]);
-    trio.alter(2, all).expect("it is as it should be");
+    trio.alter(2, all).expect("the ISR change is valid");
     assert_eq!((trio.elect(0), trio.told().as_str()), (ErrorCode::None, "1 123 -"));
     trio.fence(&[2, 3]);
     trio.fence(&[1]);
     trio.solo.commit(trio.solo.controller.plan_fence_brokers(trio.solo.context(), &[]));
     assert_eq!(trio.told(), "0 - 123");
     assert_eq!(trio.elect(1), ErrorCode::EligibleLeadersNotAvailable);
-    trio.join(1, 2, End::Wiped, false).expect("nobody holds the id");
-    trio.beat(1).expect("it is registered");
-    assert_eq!(trio.told(), "0 - 23", "a blank broker leads nothing by itself");
+    trio.join(1, 2, End::Wiped, false).expect("the broker id is free");
+    trio.beat(1).expect("the broker is registered");
+    assert_eq!(trio.told(), "0 - 23", "a wiped broker is not elected automatically");
     let before = trio.state();
     assert_eq!((trio.elect(1), trio.told().as_str()), (ErrorCode::None, "1 1 -"));
     assert!(trio.state().is_unclean_election(&before));
@@ -503,13 +527,13 @@ fn elections_on_request() {
     assert_eq!(trio.elect(7), ErrorCode::InvalidRequest);
 }
 
-/// Registers a life of broker 1 that knows of the registration `since` as the last under which it wrote, and lost nothing
-/// since then.
+/// Registers a new incarnation of broker 1, which reports that it has lost no records since the broker epoch
+/// `since`, the last epoch that it knows of. Returns the new epoch.
 fn register_since(trio: &mut Trio, life: u8, since: BrokerEpoch) -> BrokerEpoch {
     let mut registration = trio.registration(1, life, End::Clean);
     registration.announced.clean_stop_of = Some(since);
     let plan = trio.solo.controller.plan_register_broker(trio.solo.context(), &registration, false);
-    trio.solo.commit(plan).expect("nobody holds the id")
+    trio.solo.commit(plan).expect("the broker id is free")
 }
 
 #[test]
@@ -526,20 +550,21 @@ fn a_registration_that_nobody_heard_of_costs_no_place() {
     assert_eq!(
         trio.told(),
         "0 - 13",
-        "what broker 1 was counted on for it wrote under its first registration"
+        "broker 1 wrote all relevant records under its first registration"
     );
     register_since(&mut trio, 4, heard);
-    assert_eq!(trio.told(), "0 - 13", "it had heard of that one");
-    trio.join(3, 2, End::Unclean, false).expect("nobody holds the id");
-    trio.beat(3).expect("it is registered");
-    assert_eq!(trio.told(), "0 - 1", "who lost power must not lead in its place");
-    trio.beat(1).expect("it is registered");
+    assert_eq!(trio.told(), "0 - 13", "broker 1 knew of its latest registration");
+    trio.join(3, 2, End::Unclean, false).expect("the broker id is free");
+    trio.beat(3).expect("the broker is registered");
+    assert_eq!(trio.told(), "0 - 1", "a broker that lost power must not lead instead of broker 1");
+    trio.beat(1).expect("the broker is registered");
     assert_eq!(trio.told(), "1 1 -");
 
-    // Now something is promised on the word of its present registration: a disk as of before is an old one.
-    trio.beat(3).expect("it is registered");
+    // Broker 1 has now served under its current registration, so a directory that knows only an earlier epoch
+    // is outdated.
+    trio.beat(3).expect("the broker is registered");
     let both = trio.item(&[1, 3]);
-    trio.alter(1, both).expect("it is as it should be");
+    trio.alter(1, both).expect("the ISR change is valid");
     register_since(&mut trio, 5, heard);
     assert_eq!(trio.told(), "3 3 -");
 }
@@ -548,7 +573,7 @@ fn a_registration_that_nobody_heard_of_costs_no_place() {
 fn a_lower_minimum_empties_the_elr_in_the_same_batch() {
     let mut trio = Trio::with_topic();
     let item = trio.item(&[1]);
-    trio.alter(1, item).expect("it is as it should be");
+    trio.alter(1, item).expect("the ISR change is valid");
     assert_eq!(trio.told(), "1 1 23");
     trio.solo.alter(TOPIC, "t", &[("min.insync.replicas", 0, Some("1"))]);
     assert_eq!(trio.told(), "1 1 -");
@@ -559,8 +584,8 @@ fn anyone_leads_as_soon_as_that_is_allowed() {
     let mut trio = Trio::with_topic();
     trio.fence(&[2, 3]);
     trio.fence(&[1]);
-    trio.join(2, 2, End::Wiped, false).expect("nobody holds the id");
-    trio.beat(2).expect("it is registered");
+    trio.join(2, 2, End::Wiped, false).expect("the broker id is free");
+    trio.beat(2).expect("the broker is registered");
     assert_eq!(trio.told(), "0 - 13");
     trio.solo.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
     assert_eq!(trio.told(), "2 2 -");
@@ -570,18 +595,18 @@ fn anyone_leads_as_soon_as_that_is_allowed() {
 fn leaders_are_brought_back_and_drained_away() {
     let mut trio = Trio::with_topic();
     trio.fence(&[1]);
-    trio.beat(1).expect("it is registered");
+    trio.beat(1).expect("the broker is registered");
     let all = trio.item(&[1, 2, 3]);
-    trio.alter(2, all).expect("it is as it should be");
+    trio.alter(2, all).expect("the ISR change is valid");
     let plan = trio.solo.controller.plan_rebalance_leaders(trio.solo.context());
     assert_eq!((trio.solo.commit(plan), trio.told().as_str()), (1, "1 123 -"));
     trio.solo.alter(BROKER, "1", &[("highwater.broker.drained", 0, Some("true"))]);
     assert_eq!(trio.told(), "2 123 -");
     let plan = trio.solo.controller.plan_rebalance_leaders(trio.solo.context());
-    assert_eq!(trio.solo.commit(plan), 0, "it would be drained again");
+    assert_eq!(trio.solo.commit(plan), 0, "leadership does not return to a drained broker");
     let made = trio.solo.create_one(topic("new", 12, 3));
     assert_eq!(made.error_code, ErrorCode::None);
-    let new = trio.solo.image().topic("new").expect("it exists");
+    let new = trio.solo.image().topic("new").expect("the topic exists");
     assert!(new.partitions.values().all(|state| !state.replicas.contains(&BrokerId(1))));
     trio.solo.alter(BROKER, "1", &[("highwater.broker.drained", 1, None)]);
     let plan = trio.solo.controller.plan_rebalance_leaders(trio.solo.context());
@@ -609,7 +634,7 @@ fn a_reassignment_goes_over_both_sets_and_can_be_cancelled() {
     assert_eq!(trio.reassign(Some(&[4, 3, 2])), ErrorCode::None);
     let epoch = trio.state().leader_epoch;
     let caught_up = trio.item(&[4, 3, 2, 1]);
-    trio.alter(1, caught_up).expect("it is as it should be");
+    trio.alter(1, caught_up).expect("the ISR change is valid");
     let state = trio.state();
     assert_eq!((ids(&state.replicas), state.is_reassigned()), (vec![4, 3, 2], false));
     assert_eq!((state.leader, state.leader_epoch), (Some(BrokerId(4)), epoch.next()));
@@ -620,11 +645,11 @@ fn a_reassignment_goes_over_both_sets_and_can_be_cancelled() {
 #[test]
 pub(crate) fn a_reassignment_waits_until_those_who_stay_are_enough() {
     let mut trio = Trio::with_topic();
-    trio.alter(1, trio.item(&[1, 2])).expect("it is as it should be");
+    trio.alter(1, trio.item(&[1, 2])).expect("the ISR change is valid");
     assert_eq!(trio.reassign(Some(&[3, 4])), ErrorCode::None);
-    trio.alter(1, trio.item(&[1, 2, 4])).expect("it is as it should be");
+    trio.alter(1, trio.item(&[1, 2, 4])).expect("the ISR change is valid");
     assert_eq!(trio.told(), "1 412 -", "without 1 and 2, only broker 4 would have the records");
-    trio.alter(1, trio.item(&[1, 2, 3, 4])).expect("it is as it should be");
+    trio.alter(1, trio.item(&[1, 2, 3, 4])).expect("the ISR change is valid");
     assert_eq!(trio.told(), "3 34 -");
 }
 
@@ -640,7 +665,7 @@ fn a_topic_is_made_while_a_broker_is_away() {
     let mut trio = Trio::new(3, &[]);
     trio.fence(&[2]);
     assert_eq!(trio.solo.create_one(topic("t", 6, 3)).error_code, ErrorCode::None);
-    for state in trio.solo.image().topic("t").expect("it exists").partitions.values() {
+    for state in trio.solo.image().topic("t").expect("the topic exists").partitions.values() {
         assert_eq!(state.replicas.len(), 3);
         assert!(!state.isr.contains(&BrokerId(2)) && state.isr.len() == 2);
     }
@@ -652,7 +677,7 @@ fn a_broker_that_is_forgotten_leaves_isr_and_elr() {
     let mut trio = Trio::with_topic();
     trio.solo.alter(BROKER, "1", &[("highwater.broker.drained", 0, Some("true"))]);
     let plan = trio.solo.controller.plan_unregister_broker(trio.solo.context(), BrokerId(1));
-    trio.solo.commit(plan).expect("it is registered");
+    trio.solo.commit(plan).expect("the broker is registered");
     assert_eq!(trio.told(), "2 23 -");
     assert!(trio.solo.image().broker(BrokerId(1)).is_none());
     assert!(trio.solo.image().config(&ConfigResource::Broker(BrokerId(1))).is_empty());
@@ -660,6 +685,7 @@ fn a_broker_that_is_forgotten_leaves_isr_and_elr() {
     assert_eq!(again.response, Err(BrokerRefusal::NotRegistered));
 }
 
+/// One random event of the property test. `Fence`, `Isr` and `Reassign` hold a bit set of brokers 1 to 4.
 #[derive(Clone, Debug)]
 enum Event {
     Fence(u8),
@@ -696,7 +722,8 @@ fn members(bits: u8) -> Vec<i32> {
     (1..=4).filter(|id| bits & (1 << (id - 1)) != 0).collect()
 }
 
-/// O9 and O38, and that epochs count what they are for.
+/// Checks O9 and O38 on the test partition, and that the broker, leader and partition epochs never decrease and
+/// increase with the changes that they track. `before` is the image before the last event.
 fn check(trio: &Trio, before: &MetadataImage) -> Result<(), TestCaseError> {
     let image = trio.solo.image();
     let state = trio.state();
@@ -711,10 +738,10 @@ fn check(trio: &Trio, before: &MetadataImage) -> Result<(), TestCaseError> {
     prop_assert!(state.leader.is_some() || state.isr.is_empty(), "a member of the ISR leads: {:?}", state);
     for (id, broker) in before.brokers() {
         let now = image.broker(id).map_or(BrokerEpoch(-1), |now| now.epoch);
-        prop_assert!(now >= broker.epoch, "the epoch of a broker went back");
+        prop_assert!(now >= broker.epoch, "the epoch of a broker decreased");
     }
     let id = TopicPartition { topic_id: T, partition: PartitionIndex(0) };
-    let was = before.partition(id).expect("it is there from the start");
+    let was = before.partition(id).expect("the partition exists from the start");
     prop_assert!(state.partition_epoch >= was.partition_epoch && state.leader_epoch >= was.leader_epoch);
     prop_assert!(state.leader == was.leader || state.leader_epoch > was.leader_epoch);
     prop_assert!(state == *was || state.partition_epoch > was.partition_epoch);
@@ -743,7 +770,7 @@ proptest! {
                     life += 1;
                     let end = [End::Clean, End::Unclean, End::Wiped][usize::from(end)];
                     crashed = Some((BrokerId(id), end)).filter(|(_, end)| *end != End::Clean);
-                    trio.join(id, life, end, false).expect("nobody is said to live");
+                    trio.join(id, life, end, false).expect("the previous incarnation is not alive");
                 }
                 Event::Isr(bits) => {
                     let Some(leader) = leader else { continue };

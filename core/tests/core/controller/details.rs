@@ -1,4 +1,4 @@
-//! What the controller refuses and passes on beside leaders and ISRs. No oracle of the simulators looks at it.
+//! Tests controller behaviour other than leader and ISR changes that no simulator oracle checks.
 
 use super::cluster::{End, Trio};
 use super::*;

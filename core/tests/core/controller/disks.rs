@@ -1,4 +1,4 @@
-//! Stories of disks that are full or stall. The topic has `min.insync.replicas` 2.
+//! Scenario tests of brokers whose disks are full or stalled. The topic has `min.insync.replicas` 2.
 
 use super::cluster::{T, Trio, story};
 use super::*;

@@ -1,4 +1,4 @@
-//! Stories of logs that fail on a broker that goes on without them.
+//! Scenario tests of individual logs that fail while their broker keeps running.
 
 use super::cluster::{End, T, Trio, story};
 use super::*;
@@ -18,7 +18,8 @@ fn a_failed_log_leads_nothing_and_is_in_no_isr_until_it_is_made_anew() {
     ]);
 }
 
-/// As with Kafka's last member of an ISR: what the failed log still has may be all there is.
+/// The last complete replica stays eligible after its log fails, like the last ISR member in Kafka, because
+/// that log may hold the only copy of some records.
 #[test]
 fn the_last_complete_replica_stays_eligible_and_leads_in_its_next_life_only() {
     story(&[
@@ -47,28 +48,29 @@ fn where_anyone_may_lead_nobody_waits_for_a_failed_log() {
     let mut trio = Trio::with_topic();
     trio.solo.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
     let alone = trio.item(&[1]);
-    trio.alter(1, alone).expect("it is as it should be");
+    trio.alter(1, alone).expect("the ISR change is valid");
     trio.fence(&[2, 3]);
     for id in [2, 3] {
-        trio.join(id, 2, End::Unclean, false).expect("nobody holds the id");
+        trio.join(id, 2, End::Unclean, false).expect("the broker id is free");
     }
-    trio.beat(3).expect("it is registered");
+    trio.beat(3).expect("the broker is registered");
     assert_eq!(trio.told(), "1 1 -");
-    trio.health(1, true).expect("it is registered");
+    trio.health(1, true).expect("the broker is registered");
     assert_eq!(trio.told(), "3 3 -");
-    assert_eq!(trio.elect(0), ErrorCode::PreferredLeaderNotAvailable, "its log failed");
-    trio.health(3, true).expect("it is registered");
+    assert_eq!(trio.elect(0), ErrorCode::PreferredLeaderNotAvailable, "the preferred leader's log failed");
+    trio.health(3, true).expect("the broker is registered");
     assert_eq!(trio.told(), "0 - 3", "neither of the two that failed");
-    trio.beat(2).expect("it is registered");
+    trio.beat(2).expect("the broker is registered");
     assert_eq!(trio.told(), "2 2 -");
 }
 
-/// Otherwise what the leader knew of the failed log's progress would let the empty one in its place join the ISR.
+/// A log failure must bump the leader epoch. Otherwise the leader's record of the failed log's progress would
+/// let the empty replacement join the ISR.
 #[test]
 pub(crate) fn whoever_leads_after_a_failure_does_so_in_a_new_epoch() {
     let mut trio = Trio::with_topic();
     let (before, late) = (trio.state().leader_epoch, trio.item(&[1, 2, 3]));
-    trio.health(3, true).expect("it is registered");
+    trio.health(3, true).expect("the broker is registered");
     assert_eq!(trio.told(), "1 12 -");
     assert!(trio.state().leader_epoch > before, "the same leader, in a new epoch");
     assert_eq!(trio.alter(1, late), Err(AlterPartitionRefusal::FencedLeaderEpoch));
@@ -77,15 +79,15 @@ pub(crate) fn whoever_leads_after_a_failure_does_so_in_a_new_epoch() {
     let state = trio.state();
     let partition = TopicPartition { topic_id: T, partition: PartitionIndex(0) };
     let told = ReplicaHealth { partition, is_failed: true, change: trio.reports };
-    trio.report(3, told).expect("it is registered");
-    assert_eq!(trio.state(), state, "told twice, done once");
-    trio.health(3, false).expect("it is registered");
-    assert_eq!(trio.state(), state, "the mended replica has to catch up first");
+    trio.report(3, told).expect("the broker is registered");
+    assert_eq!(trio.state(), state, "a duplicate report changes nothing");
+    trio.health(3, false).expect("the broker is registered");
+    assert_eq!(trio.state(), state, "the recreated replica has to catch up first");
     let with_mended = trio.item(&[1, 2, 3]);
     assert_eq!(trio.alter(1, with_mended), Ok(()));
     let state = trio.state();
-    trio.report(3, told).expect("it is registered");
-    assert_eq!(trio.state(), state, "a late copy of the report of a failure that is over");
+    trio.report(3, told).expect("the broker is registered");
+    assert_eq!(trio.state(), state, "a late duplicate of an old failure report changes nothing");
 }
 
 #[test]
@@ -101,12 +103,12 @@ fn failures_are_told_by_the_registered_life_and_of_its_own_replicas() {
     let unknown = [ReplicaHealth { partition: gone, is_failed: true, change: 1 }];
     let plan = trio.solo.controller.plan_replica_health(context, BrokerId(1), trio.epoch(1), &unknown);
     assert_eq!((plan.records.len(), plan.response), (0, Ok(())), "the topic was deleted");
-    trio.health(4, true).expect("it is registered");
+    trio.health(4, true).expect("the broker is registered");
     assert_eq!(trio.told(), "1 123 -", "4 holds no replica");
-    trio.health(1, true).expect("it is registered");
+    trio.health(1, true).expect("the broker is registered");
     let request = highwater_protocol::messages::MetadataRequest { topics: None, ..Default::default() };
     let answer = answer_metadata(trio.solo.image(), trio.solo.asker("PLAINTEXT"), &request, 12);
-    assert_eq!(answer.response.topics[0].partitions[0].offline_replicas, [1], "clients see it");
+    assert_eq!(answer.response.topics[0].partitions[0].offline_replicas, [1], "clients see the offline replica");
 }
 
 #[test]
@@ -115,8 +117,8 @@ fn a_replica_is_copied_anew_only_once_the_controller_knows_of_its_failure() {
     let partition = TopicPartition { topic_id: T, partition: PartitionIndex(0) };
     let source = |trio: &Trio| trio.solo.image().mends_from(partition, BrokerId(3));
     let without = trio.item(&[1, 2]);
-    trio.alter(1, without).expect("it is as it should be");
-    assert_eq!(source(&trio), None, "it only lags");
-    trio.health(3, true).expect("it is registered");
+    trio.alter(1, without).expect("the ISR change is valid");
+    assert_eq!(source(&trio), None, "the replica only lags");
+    trio.health(3, true).expect("the broker is registered");
     assert_eq!(source(&trio), Some(BrokerId(1)));
 }

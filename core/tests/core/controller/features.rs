@@ -1,4 +1,4 @@
-//! Levels of features, and what waits for them.
+//! Tests feature levels, and the metadata records that require a minimum level.
 
 use super::cluster::{End, Trio};
 use super::*;
@@ -10,7 +10,7 @@ fn features_are_updated_together_or_not_at_all() {
     let mut registration = trio.registration(1, 1, End::Clean);
     registration.announced.features.push(FeatureRange { name: "metadata.version".into(), min: 7, max: 30 });
     let plan = trio.solo.controller.plan_register_broker(trio.solo.context(), &registration, false);
-    trio.solo.commit(plan).expect("nobody has the id");
+    trio.solo.commit(plan).expect("the broker id is free");
     let mut update = |name: &str, level, upgrade_type, validate_only| {
         let key = FeatureUpdateKey {
             feature: name.into(),
@@ -34,7 +34,8 @@ fn features_are_updated_together_or_not_at_all() {
     assert_eq!(update("metadata.version", 0, 3, false), (ErrorCode::InvalidUpdateVersion, 29));
 }
 
-/// Releases before it cannot read the record. What they do about a failed log is nothing.
+/// Earlier releases cannot read the record of a failed log, and do not react to log failures. The controller
+/// therefore writes the record only after format level 1 is finalized.
 #[test]
 fn failed_logs_are_written_down_once_every_broker_can_read_it() {
     let mut trio = Trio::with_topic();
@@ -45,7 +46,7 @@ fn failed_logs_are_written_down_once_every_broker_can_read_it() {
         let plan = trio.solo.controller.plan_register_broker(trio.solo.context(), registration, false);
         trio.solo.commit(plan)
     };
-    register(&mut trio, &old).expect("no level is finalized that it lacks");
+    register(&mut trio, &old).expect("the broker supports every finalized level");
     let before = trio.solo.image().clone();
     assert_eq!(trio.health(1, true), Err(BrokerRefusal::UnsupportedVersion));
     assert_eq!(trio.finalize(1, 1), ErrorCode::InvalidUpdateVersion, "broker 4 could not read it");
@@ -57,15 +58,16 @@ fn failed_logs_are_written_down_once_every_broker_can_read_it() {
         "a controller of this release is elected before the others run it"
     );
     let new = trio.registration(4, 3, End::Clean);
-    register(&mut trio, &new).expect("nobody holds the id");
+    register(&mut trio, &new).expect("the broker id is free");
     assert_eq!((trio.finalize(1, 1), trio.told().as_str()), (ErrorCode::None, "1 123 -"));
-    trio.health(1, true).expect("it is registered");
+    trio.health(1, true).expect("the broker is registered");
     assert_eq!(trio.told(), "2 23 -");
     assert_eq!(register(&mut trio, &old), Err(BrokerRefusal::UnsupportedVersion));
     assert_eq!(trio.finalize(0, 3), ErrorCode::InvalidUpdateVersion, "the log has such records");
 }
 
-/// Releases before it cannot read a setting of theirs.
+/// Earlier releases cannot read the settings of a client metrics subscription, so these settings require format
+/// level 2.
 #[test]
 fn subscriptions_of_metrics_are_written_down_once_every_broker_can_read_them() {
     let mut trio = Trio::new(3, &[]);
@@ -77,18 +79,18 @@ fn subscriptions_of_metrics_are_written_down_once_every_broker_can_read_them() {
         let plan = trio.solo.controller.plan_register_broker(trio.solo.context(), registration, false);
         trio.solo.commit(plan)
     };
-    register(&mut trio, &old).expect("it reads level 1");
+    register(&mut trio, &old).expect("the broker supports level 1");
     let (code, message) = set(&mut trio);
     assert_eq!(code, ErrorCode::UnsupportedVersion);
-    let message = message.expect("it says what to do");
+    let message = message.expect("the error has a message");
     assert!(message.contains("level 2 of highwater.metadata.version"), "{message}");
     assert_eq!(trio.finalize(2, 1), ErrorCode::InvalidUpdateVersion, "broker 4 could not read them");
     let new = trio.registration(4, 2, End::Clean);
-    register(&mut trio, &new).expect("nobody holds the id");
+    register(&mut trio, &new).expect("the broker id is free");
     assert_eq!(trio.finalize(2, 1), ErrorCode::None);
     assert_eq!(set(&mut trio), (ErrorCode::None, None));
     assert_eq!(register(&mut trio, &old), Err(BrokerRefusal::UnsupportedVersion));
     for (level, upgrade_type) in [(1, 1), (1, 2), (1, 3), (0, 3)] {
-        assert_eq!(trio.finalize(level, upgrade_type), ErrorCode::InvalidUpdateVersion, "no way back");
+        assert_eq!(trio.finalize(level, upgrade_type), ErrorCode::InvalidUpdateVersion, "the level cannot be lowered");
     }
 }

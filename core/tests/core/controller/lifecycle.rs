@@ -1,4 +1,5 @@
-//! Commit, abandon, restart, producer ids, and that an image is the replay of its log.
+//! Tests committing and abandoning records, broker restarts and producer id allocation, and that the metadata
+//! image equals the replay of its log.
 
 use super::*;
 use highwater_core::metadata::peer::BrokerRefusal;
@@ -12,18 +13,18 @@ fn what_is_not_committed_is_planned_on_but_not_shown() {
         |solo: &Solo| solo.controller.plan_create_topics(solo.context(), &request, &[TopicId([9; 16])]);
     let first = plan(&solo);
     let end = solo.controller.appended(first.records.clone());
-    assert_eq!(*solo.image(), before, "nobody sees it");
+    assert_eq!(*solo.image(), before, "readers do not see the uncommitted topic");
     assert_eq!(
         plan(&solo).response.topics[0].error_code,
         ErrorCode::TopicAlreadyExists,
-        "but the next plan does"
+        "the next plan sees the uncommitted topic"
     );
-    assert!(solo.controller.committed(Offset(end.0 - 1)).is_none(), "half a batch is none");
+    assert!(solo.controller.committed(Offset(end.0 - 1)).is_none(), "a partial batch is not committed");
     solo.controller.assert_invariants();
     solo.controller.abandon();
-    assert_eq!(plan(&solo).response.topics[0].error_code, ErrorCode::None, "it never was");
+    assert_eq!(plan(&solo).response.topics[0].error_code, ErrorCode::None, "the abandoned topic does not exist");
     let end = solo.controller.appended(first.records.clone());
-    let committed = solo.controller.committed(end).expect("it is");
+    let committed = solo.controller.committed(end).expect("the batch is committed");
     assert_eq!(committed.records, first.records);
     assert!(committed.image.topic("t").is_some());
 }
@@ -33,8 +34,8 @@ fn a_restart_after_an_unclean_stop_is_an_election() {
     let mut solo = Solo::new(&[]);
     solo.create_one(topic("t", 2, 1));
     let epoch = |solo: &Solo| {
-        let topic = solo.image().topic("t").expect("it exists");
-        topic.partitions.get(&PartitionIndex(1)).expect("it has two").leader_epoch
+        let topic = solo.image().topic("t").expect("the topic exists");
+        topic.partitions.get(&PartitionIndex(1)).expect("the topic has two partitions").leader_epoch
     };
     let first = solo.image().broker(NODE).expect("registered").epoch;
     let second = solo.register(1, [2; 16], false);
@@ -87,7 +88,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Plans a step on the latest image.
+/// Returns the records that the controller plans for `step` on its latest image. `step_index` makes the ids of
+/// new topics unique.
 fn plan_step(solo: &Solo, step: &Step, at: usize) -> Vec<Record> {
     let name = |n: u8| format!("topic.{n}");
     match step {
@@ -157,11 +159,11 @@ proptest! {
     #[test]
     fn the_image_is_the_replay_of_the_log(steps in prop::collection::vec(step(), 1..120)) {
         let mut solo = Solo::new(&[]);
-        // What a disk would hold: bytes, of which those beyond the commit may go.
+        // The encoded records, as on disk. `Abandon` discards the uncommitted ones.
         let mut log: Vec<Vec<u8>> = Vec::new();
         let base = solo.image().clone();
         for (at, step) in steps.iter().enumerate() {
-            let committed = usize::try_from(solo.image().offset().0 - base.offset().0).expect("it is ahead");
+            let committed = usize::try_from(solo.image().offset().0 - base.offset().0).expect("the image is not older than the base");
             match step {
                 Step::Abandon => {
                     solo.controller.abandon();
@@ -200,8 +202,8 @@ fn ten_thousand_topics_share_what_does_not_change() {
         let id = TopicId((u128::from(i) + 1).to_be_bytes());
         let plan = solo.controller.plan_create_topics(solo.context(), &request, &[id]);
         let end = solo.controller.appended(plan.records);
-        let committed = solo.controller.committed(end).expect("it is");
-        // readers hold old images while new ones are made
+        let committed = solo.controller.committed(end).expect("the batch is committed");
+        // Retain some old images while new ones are built, as readers do.
         if i % 100 == 0 {
             images.push(committed.image);
         }

@@ -1,4 +1,5 @@
-//! The controller from outside: requests in, records and answers out, and the image that comes of them.
+//! Tests the controller through its public interface: each test submits requests, and checks the planned
+//! records, the responses and the resulting metadata image. This module holds the shared harness.
 
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId};
@@ -12,7 +13,8 @@ use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Uuid};
 use proptest::prelude::*;
 
-// The proofs of guards (sim/tests/guards/) compile this module, too, and need no more than they name.
+// The guard tests (sim/tests/guards/) also compile this module, and need only the submodules that they refer
+// to.
 #[cfg(not(sim))]
 mod agreement;
 #[cfg(not(sim))]
@@ -38,7 +40,8 @@ mod tiering_settings;
 #[cfg(not(sim))]
 mod topics;
 
-/// A controller whose appends are committed at once, with its node's settings.
+/// A controller under test, with the static settings of its node. Every plan is committed immediately. `new`
+/// also registers one broker.
 struct Solo {
     controller: Controller,
     fixed: ConfigMap,
@@ -153,11 +156,11 @@ impl Solo {
         answer_configs(self.image(), self.asker("PLAINTEXT"), &ConfigMap::new(), &request).results.remove(0)
     }
 
-    /// Value and source of one setting.
+    /// Returns the value and the config source of one setting, as DescribeConfigs reports them.
     fn setting(&self, kind: i8, name: &str, setting: &str) -> (Option<String>, i8) {
         let described = self.describe(kind, name);
         let entry = described.configs.into_iter().find(|config| config.name == setting);
-        entry.map(|entry| (entry.value, entry.config_source)).expect("it is described")
+        entry.map(|entry| (entry.value, entry.config_source)).expect("the setting is described")
     }
 }
 

@@ -1,4 +1,5 @@
-//! The controller fences uploads: it takes a pointer only from the present leader, and only in the place of the present one.
+//! Tests how the controller fences uploads: it accepts a manifest pointer only from the current leader, and
+//! only as the direct successor of the current pointer.
 
 use super::cluster::{T, Trio};
 use super::*;
@@ -8,7 +9,8 @@ use highwater_core::tier::{Pointer, PointerKind, PointerProposal};
 
 const PARTITION: TopicPartition = TopicPartition { topic_id: T, partition: PartitionIndex(0) };
 
-/// Whether the controller takes the pointer.
+/// Proposes `pointer` from broker `sender` in leader epoch `epoch`, and returns whether the controller accepts
+/// it.
 fn takes(trio: &mut Trio, (sender, epoch): (i32, i32), pointer: Pointer) -> bool {
     let proposal = PointerProposal { partition: PARTITION, leader_epoch: LeaderEpoch(epoch), pointer };
     let (context, broker_epoch) = (trio.solo.context(), trio.epoch(sender));
@@ -29,7 +31,7 @@ fn pointers_are_compare_and_set() {
     let mut trio = Trio::with_topic();
     assert!(!takes(&mut trio, (2, 0), saved(1)), "a follower");
     assert!(!takes(&mut trio, (1, 0), saved(2)), "a version that skips one");
-    assert!(!takes(&mut trio, (1, 0), Pointer { end: Offset(6), ..saved(1) }), "records without a list");
+    assert!(!takes(&mut trio, (1, 0), Pointer { end: Offset(6), ..saved(1) }), "records without a manifest");
     assert!(takes(&mut trio, (1, 0), saved(1)));
     assert!(!takes(&mut trio, (1, 0), saved(1)), "a proposal that comes twice");
     trio.fence(&[1]);

@@ -1,10 +1,12 @@
-//! The schema registry's topic is protected, and a user's older topic of its name is not.
+//! Tests that the schema registry's internal topic is protected from changes, and that an older user topic with
+//! the same name is not.
 
 use super::*;
 use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::metadata::{FORMAT_SCHEMAS, is_closed};
 
-/// The answers to other settings, more partitions, and a deletion.
+/// Tries five changes to the topic and returns their error codes, in order: set `cleanup.policy`, delete
+/// `unclean.leader.election.enable`, set `segment.ms`, add a partition, and delete the topic.
 fn meddle(solo: &mut Solo) -> [ErrorCode; 5] {
     let cleanup = solo.alter(TOPIC, SCHEMAS_TOPIC, &[("cleanup.policy", 0, Some("delete"))]).0;
     let unclean = solo.alter(TOPIC, SCHEMAS_TOPIC, &[("unclean.leader.election.enable", 1, None)]).0;

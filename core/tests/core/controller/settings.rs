@@ -1,4 +1,4 @@
-//! Settings and quotas, altered and described.
+//! Tests altering and describing configs and client quotas.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn settings_are_set_deleted_appended_and_subtracted() {
     assert_eq!(solo.setting(TOPIC, "t", "cleanup.policy").0, text("compact"));
     assert_eq!(solo.alter(GROUP, "g", &[("consumer.session.timeout.ms", 0, Some("50000"))]), ok);
     assert_eq!(solo.setting(GROUP, "g", "consumer.session.timeout.ms"), (text("50000"), 8));
-    // a broker's dynamic setting reaches the topics that do not set it
+    // A dynamic broker setting applies to the topics that do not override it.
     assert_eq!(solo.alter(BROKER, "", &[("log.retention.ms", 0, Some("77"))]), ok);
     assert_eq!(solo.setting(TOPIC, "t", "retention.ms"), (text("77"), 3));
     assert_eq!(solo.alter(BROKER, "1", &[("log.retention.ms", 0, Some("66"))]), ok);
@@ -102,7 +102,7 @@ fn groups_stay_within_the_brokers_bounds() {
     }
 }
 
-/// A subscription is there while something is set for it.
+/// A client metrics subscription exists as long as at least one of its settings is set.
 #[test]
 fn subscriptions_of_metrics_are_made_described_listed_and_removed() {
     let mut solo = Solo::new(&[]);
@@ -141,16 +141,16 @@ fn synonyms_say_what_else_was_set() {
     let synonyms = |kind, name, setting: &str| -> Vec<(String, i8)> {
         let described = solo.describe(kind, name);
         let entry = described.configs.into_iter().find(|config| config.name == setting);
-        let synonyms = entry.expect("it is described").synonyms;
-        synonyms.into_iter().map(|s| (s.value.expect("it is no secret"), s.source)).collect()
+        let synonyms = entry.expect("the setting is described").synonyms;
+        synonyms.into_iter().map(|s| (s.value.expect("the value is not sensitive"), s.source)).collect()
     };
     let said = |synonyms: &[(&str, i8)]| -> Vec<(String, i8)> {
         synonyms.iter().map(|(value, source)| ((*value).to_owned(), *source)).collect()
     };
     assert_eq!(synonyms(BROKER, "1", "log.cleaner.threads"), said(&[("2", 3), ("4", 4), ("1", 5)]));
-    // of all brokers nothing is known but what was set for all
+    // The cluster-wide broker resource lists only the cluster-wide dynamic value.
     assert_eq!(synonyms(BROKER, "", "log.cleaner.threads"), said(&[("2", 3)]));
-    // a group's setting has a broker's behind it, or its own default
+    // A group setting falls back to a broker setting, or to its own default.
     assert_eq!(synonyms(GROUP, "g", "share.session.timeout.ms"), said(&[("45000", 5)]));
     assert_eq!(synonyms(GROUP, "g", "share.auto.offset.reset"), said(&[("latest", 5)]));
     assert_eq!(synonyms(CLIENT_METRICS, "m", "interval.ms"), said(&[("100", 7)]));
@@ -220,7 +220,7 @@ fn quotas_are_kept_and_found() {
         assert_eq!(alter(parts, key, value, false), ErrorCode::InvalidRequest, "{parts:?} {key} {value}");
     }
     assert_eq!(alter(&user, "consumer_byte_rate", 0.0, true), ErrorCode::None, "there is nothing to remove");
-    assert_eq!(alter(&user, "no_such_rate", 0.0, true), ErrorCode::None, "nor here");
+    assert_eq!(alter(&user, "no_such_rate", 0.0, true), ErrorCode::None, "removing an unknown quota succeeds");
     let find = |components: &[(&str, i8, Option<&str>)], strict| {
         let components = components
             .iter()
@@ -264,7 +264,7 @@ fn configs_are_described_with_source_synonyms_type_and_words() {
     assert!(segment.documentation.as_ref().is_some_and(|doc| !doc.is_empty()));
     let password = entry("ssl.keystore.password");
     assert!(password.is_sensitive && password.value.is_none());
-    assert!(password.synonyms.iter().all(|synonym| synonym.value.is_none()), "nor in a synonym");
+    assert!(password.synonyms.iter().all(|synonym| synonym.value.is_none()), "synonyms do not reveal the password");
     for (kind, name, code) in [
         (BROKER, "2", ErrorCode::InvalidRequest),
         (BROKER, "x", ErrorCode::InvalidRequest),

@@ -1,4 +1,4 @@
-//! Settings of tiering that the state of the cluster forbids.
+//! Tests that the controller rejects tiered storage settings that conflict with the cluster's state.
 
 use super::*;
 use highwater_core::ids::TopicPartition;
@@ -8,7 +8,8 @@ use highwater_core::tier::{Pointer, PointerKind};
 const URL: &str = "highwater.tiering.url";
 const ENABLE: &str = "remote.storage.enable";
 
-/// Why a change is refused; empty if it is made. A setting without a value is deleted.
+/// Alters the settings of a resource, and returns the error message, or an empty string on success. A `None`
+/// value deletes the setting.
 fn refusal(solo: &mut Solo, kind: i8, name: &str, settings: &[(&str, Option<&str>)]) -> String {
     let changes: Vec<_> =
         settings.iter().map(|(name, value)| (*name, i8::from(value.is_none()), *value)).collect();
@@ -28,7 +29,7 @@ fn create_tiered(solo: &mut Solo, name: &str) -> String {
 }
 
 fn point(solo: &mut Solo, version: u64, kind: PointerKind) {
-    let topic_id = solo.image().topic("orders").expect("it was created").id;
+    let topic_id = solo.image().topic("orders").expect("the topic was created").id;
     let partition = TopicPartition { topic_id, partition: PartitionIndex(0) };
     let pointer = Pointer::empty(version, kind, Offset::ZERO);
     solo.commit(Plan { records: vec![Record::Pointer { partition, pointer }], response: () });
@@ -48,7 +49,7 @@ fn a_tiered_topic_needs_a_store_and_keeps_it() {
     point(&mut solo, 1, PointerKind::Tiered);
     assert!(of_topic(&mut solo, &[(ENABLE, None)]).contains("remote.log.delete.on.disable=true"));
     assert_eq!(of_topic(&mut solo, &[(ENABLE, None), ("remote.log.delete.on.disable", Some("true"))]), "");
-    assert!(of_brokers(&mut solo, URL, None).contains("orders needs"), "its leader has not let go yet");
+    assert!(of_brokers(&mut solo, URL, None).contains("orders needs"), "the partition's pointer is still tiered");
     point(&mut solo, 2, PointerKind::Saved);
     assert_eq!(of_brokers(&mut solo, URL, None), "");
 }

@@ -1,4 +1,4 @@
-//! What a user is told about a change.
+//! Tests the findings and warnings that users see for a change to an Avro schema.
 
 use highwater_schema::Finding;
 

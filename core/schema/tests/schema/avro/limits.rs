@@ -1,11 +1,13 @@
-//! Deep, wide and explosive input. A test's thread has a stack of 2 MB.
+//! Tests the limits on Avro input that is deeply nested, very wide, or expands exponentially. A test thread has
+//! a 2 MB stack.
 
 use highwater_schema::limits::{AVRO_VALUE_DEPTH_MAX, DEPTH_MAX};
 use highwater_schema::{Kind, Schema};
 
 use super::{holding, parse, quoted, record};
 
-/// A union of `count` records. `fields` gives those of each by its number.
+/// Returns the schema text of a union of `count` records, `R0`, `R1` and so on. `fields` maps a record's number
+/// to the text of its fields.
 fn records(count: usize, fields: impl Fn(usize) -> String) -> String {
     let record = |number| format!("{{'type':'record','name':'R{number}','fields':[{}]}}", fields(number));
     format!("[{}]", (0..count).map(record).collect::<Vec<_>>().join(","))
@@ -36,7 +38,8 @@ fn a_chain_of_forward_references_cannot_nest_without_end() {
 
 #[test]
 fn a_comparison_that_goes_too_deep_is_a_finding() {
-    // Rings of 23 and 29 records, which all may stand for each other, repeat only after 667 levels.
+    // Aliases make every record match every other, so comparing rings of 23 and 29 records revisits a pair only
+    // after 667 levels.
     let ring = |count: usize| {
         let aliases: Vec<_> = (0..29).map(|number| format!("'R{number}'")).collect();
         let ring = records(count, |number| format!("{{'name':'a','type':'R{}'}}", (number + 1) % count));

@@ -1,4 +1,5 @@
-//! Avro. `node/tests/schemas/avro-java` holds texts and verdicts against Apache Avro's Java library.
+//! Tests of Avro schemas. `node/tests/schemas/avro-java` also checks schema texts and compatibility verdicts
+//! against Apache Avro's Java library.
 
 mod changes;
 mod limits;
@@ -9,7 +10,7 @@ mod texts;
 
 use highwater_schema::{Kind, Schema};
 
-/// Single quotes stand for double quotes, which keeps the tests readable.
+/// Replaces single quotes with double quotes, so that tests can write JSON without escapes.
 fn quoted(text: &str) -> String {
     text.replace('\'', "\"")
 }
@@ -23,7 +24,7 @@ fn record(fields: &str) -> String {
     format!("{{'type':'record','name':'R','fields':[{fields}]}}")
 }
 
-/// A record with the one field `a`.
+/// Returns the schema text of a record whose only field, `a`, has the type `field_type`.
 fn holding(field_type: &str) -> String {
     record(&format!("{{'name':'a','type':{field_type}}}"))
 }

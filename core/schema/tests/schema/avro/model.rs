@@ -1,14 +1,17 @@
-//! Random Avro types and values, with a writer and a resolving reader that share no code with the crate.
+//! A reference model of Avro for the property tests: random types and values, a writer, and schema resolution.
+//! It shares no code with the crate under test.
 
 use crate::random::Random;
 
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
+/// An Avro type in the reference model. A named type has a random number as its name.
 #[derive(Clone, Debug)]
 pub(super) enum Type {
     Primitive(&'static str),
-    /// A primitive with the attributes of a logical type.
+    /// A logical type: the name of the underlying primitive, then the schema text that follows the
+    /// `logicalType` key.
     Logical(&'static str, &'static str),
     Array(Box<Type>),
     Map(Box<Type>),
@@ -35,7 +38,8 @@ pub(super) struct Field {
     has_default: bool,
 }
 
-/// What a reader needs to know about a value: the writer's choices.
+/// The choices that the writer made for one value (enum symbols, union branches, elements), which determine
+/// whether a reader can resolve the value.
 pub(super) enum Datum {
     Leaf,
     Symbol(usize),
@@ -77,7 +81,8 @@ impl Type {
         }
     }
 
-    /// Merges inner unions, and leaves out what a union may not hold twice.
+    /// Builds a valid union from `candidates`: flattens nested unions and drops branches whose type name is
+    /// already present.
     fn union(candidates: Vec<Type>) -> Type {
         let mut branches: Vec<Type> = Vec::new();
         for candidate in candidates {
@@ -102,7 +107,7 @@ impl Type {
         }
     }
 
-    /// The type with one change, somewhere inside.
+    /// Returns this type with one random mutation, at the top level or nested inside.
     pub(super) fn changed(mut self, random: &mut Random) -> Type {
         match (&mut self, random.below(8)) {
             (_, 0) => return Type::random(random, 1),
@@ -152,7 +157,7 @@ impl Type {
                 format!("{{'type': 'enum', 'name': '{name}', 'symbols': [{symbols}]{default}}}")
             }
             Type::Record { fields, .. } => {
-                // Whether a default fits its type does not count for a verdict.
+                // The compatibility verdict does not depend on whether a default matches its field's type.
                 let field = |Field { name, of, has_default }: &Field| {
                     let default = if *has_default { ", 'default': null" } else { "" };
                     format!("{{'type': {}, 'name': '{name}'{default}}}", of.text())
@@ -165,7 +170,7 @@ impl Type {
         }
     }
 
-    /// Appends a random value in its shortest encoding.
+    /// Appends a random value of this type to `out` in its shortest encoding, and returns the value's shape.
     pub(super) fn write(&self, random: &mut Random, out: &mut Vec<u8>) -> Datum {
         match self {
             Type::Logical("bytes", _) => {
@@ -201,7 +206,8 @@ impl Type {
         Datum::Leaf
     }
 
-    /// Whether one value resolves, by the specification's section "Schema Resolution".
+    /// Returns whether this reader type can read a value with the given shape written as `writer`, according to
+    /// the section "Schema Resolution" of the Avro specification.
     pub(super) fn resolves(&self, writer: &Type, datum: &Datum) -> bool {
         let same_name = self.name() == writer.name();
         match (self, writer, datum) {
@@ -249,7 +255,7 @@ fn write_primitive(name: &str, random: &mut Random, out: &mut Vec<u8>) {
         "boolean" => out.push((bits % 2) as u8),
         "int" => write_long(out, i64::from(bits as i32 >> random.below(32))),
         "long" => write_long(out, bits as i64 >> random.below(64)),
-        // JSON has only one NaN.
+        // JSON can represent only one NaN, so use the canonical one.
         "float" => out.extend(
             Some(f32::from_bits(bits as u32))
                 .filter(|value| !value.is_nan())

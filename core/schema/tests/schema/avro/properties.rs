@@ -1,4 +1,4 @@
-//! What holds for random schemas and values.
+//! Property tests over random Avro schemas and values.
 
 use highwater_schema::json::parse as parse_json;
 
@@ -18,14 +18,14 @@ fn a_reader_fits_exactly_if_all_values_of_the_writer_resolve() {
         let (read, written) = (parse(&reader.text()), parse(&writer.text()));
         let fits = read.reads(&written).is_empty();
         assert_eq!(written.is_read_by(&read).is_empty(), fits, "seed {seed}");
-        // A value that does not resolve can be rare, so a refusal gets more tries.
+        // Unresolvable values can be rare, so an incompatible pair gets more tries.
         let tries = if fits { 30 } else { 10_000 };
         let all_resolve =
             (0..tries).all(|_| reader.resolves(&writer, &writer.write(random, &mut Vec::new())));
         assert_eq!(all_resolve, fits, "seed {seed}: {} reads {}", read.text(), written.text());
         fitting += u64::from(fits);
     }
-    assert!((SEEDS / 4..SEEDS * 3 / 4).contains(&fitting), "both verdicts are frequent: {fitting} fit");
+    assert!((SEEDS / 4..SEEDS * 3 / 4).contains(&fitting), "both verdicts must be frequent: {fitting} are compatible");
 }
 
 #[test]
@@ -38,7 +38,8 @@ fn encode_takes_back_what_decode_prints() {
             let mut bytes = Vec::new();
             writer.write(random, &mut bytes);
             if matches!(writer, Type::Logical("bytes", _)) {
-                // The model writes plain Avro. A whole record of bytes lacks the length.
+                // The model writes plain Avro, but a Kafka record whose top-level type is `bytes` has no length
+                // prefix.
                 bytes.remove(0);
             }
             let json = schema.decode(&bytes).unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -1,4 +1,5 @@
-//! Records to JSON and back. The bytes are worked out from the specification.
+//! Tests the conversion of Avro records to JSON and back. The expected bytes are derived from the Avro
+//! specification.
 
 use super::{holding, parse, quoted, record};
 
@@ -84,7 +85,8 @@ fn a_union_shows_its_branch_only_where_the_value_hides_it() {
 fn every_union_of_three_branches_gives_its_bytes_back() {
     let date = logical("int", "date");
     let time = logical("long", "time-micros");
-    // The name by which a union tells the type from others, the type, and values that print like those of others.
+    // Each row: the name that identifies the type within a union, its schema, and encoded values whose JSON
+    // resembles that of other types.
     let types: [(&str, &str, &[&[u8]]); 15] = [
         ("int", "'int'", &[b"\x01"]),
         ("int", &date, &[b"\0"]),

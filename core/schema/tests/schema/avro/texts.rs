@@ -1,4 +1,4 @@
-//! Parsing, the stored text and the normal form.
+//! Tests the parsing of Avro schemas, the text that the registry stores, and the normal form.
 
 use highwater_schema::{Kind, Schema, Source};
 
@@ -81,7 +81,7 @@ fn an_invalid_schema_is_refused_with_place_and_cause() {
 
 #[test]
 fn a_schema_whose_stored_text_would_not_parse_is_refused() {
-    // Printed, `n.B` moves into `A`, where the name `A` would mean `n.A`.
+    // Printing moves the definition of `n.B` into `A`, and there the name `A` would resolve to `n.A`.
     let text = "[{'type':'record','name':'A','fields':[{'name':'b','type':'n.B'}]},
                  {'type':'record','name':'n.B','fields':[{'name':'a','type':['null','A']}]}]";
     assert!(

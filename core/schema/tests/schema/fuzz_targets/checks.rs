@@ -1,10 +1,13 @@
-//! What must hold for any input. The fuzz targets in `fuzz/` compile this file, too.
+//! The properties that must hold for any input to the schema crate. The fuzz targets in `fuzz/` also compile
+//! this file.
 
 use highwater_schema::{Kind, Schema, frame, json};
 
-/// Runs one target, and says whether the input was valid enough to reach all of its checks.
+/// Runs the checks of the fuzz target `target`, and returns whether the input was valid enough to reach all of
+/// them.
 ///
-/// The input of `*_schema` is two schemas, and that of `*_record` a schema and a record. The first zero byte parts them.
+/// The input of a `*_schema` target is two schemas, and that of a `*_record` target is a schema and a record.
+/// The first zero byte separates the two parts.
 pub(crate) fn run(target: &str, input: &[u8]) -> bool {
     let mut parts = input.splitn(2, |&byte| byte == 0);
     let first = parts.next().unwrap_or_default();
@@ -55,25 +58,28 @@ fn schemas(kind: Kind, first: &[u8], second: &[u8]) -> Option<()> {
     assert_eq!(
         new.reads(&old).is_empty(),
         old.is_read_by(&new).is_empty(),
-        "the direction changes only the words"
+        "the direction may change only the wording of the findings"
     );
     assert_eq!(
         old.reads(&new).is_empty(),
         new.is_read_by(&old).is_empty(),
-        "the direction changes only the words"
+        "the direction may change only the wording of the findings"
     );
     assert!(new.warnings(&old).iter().all(|warning| !warning.problem.is_empty()));
     Some(())
 }
 
-/// A registry keeps only the text, and parses it again after a restart.
+/// Asserts that the stored text of `schema` parses. The registry persists only that text and parses it again
+/// after a restart.
 fn assert_can_be_stored(schema: &Schema) {
     if let Err(invalid) = Schema::parse(schema.kind(), schema.text(), &[]) {
         panic!("the stored text does not parse: {invalid}\n{}", schema.text());
     }
 }
 
-/// The second part counts both as a record's bytes and as the JSON that somebody typed.
+/// Checks decoding and encoding with the schema `text`. `value` is first decoded as a record's bytes; if that
+/// fails, it is encoded as JSON typed by a user. Returns `None` if the input is too invalid to reach all
+/// checks.
 fn record(kind: Kind, text: &[u8], value: &[u8]) -> Option<()> {
     let schema = parse(kind, text)?;
     let decoded = schema.decode(value).ok();
@@ -83,9 +89,9 @@ fn record(kind: Kind, text: &[u8], value: &[u8]) -> Option<()> {
     let typed = decoded.as_deref().or(str::from_utf8(value).ok())?;
     let encoded = schema.encode(typed, None).ok()?;
     if let Err(error) = schema.decode(&encoded) {
-        // Defaults can make a value larger or deeper than the decoder prints.
+        // Defaults can make a value exceed the decoder's size or depth limit.
         let is_over_a_limit = error.message.contains("as JSON") || error.message.contains("deep");
-        assert!(is_over_a_limit, "what was encoded from {typed} does not decode: {error}");
+        assert!(is_over_a_limit, "the record encoded from {typed} does not decode: {error}");
     }
     Some(())
 }

@@ -1,4 +1,4 @@
-//! A short, seeded run of every fuzz target, on valid input with small damages.
+//! Runs every fuzz target briefly on valid input with small, seeded mutations.
 
 mod checks;
 
@@ -31,7 +31,7 @@ const JSON: &str = r##"{"type":"object","required":["b"],"additionalProperties":
  "c":{"type":"number","minimum":0,"multipleOf":0.5},"d":{"type":"string","pattern":"^[a-z]+(x|y)?$","default":"s"}}}"##;
 const JSON_VALUE: &str = r#"{"a":{"b":[]},"b":["X",1],"c":1.5,"d":"s"}"#;
 
-/// Input that passes the whole target.
+/// Returns seed inputs that reach and pass every check of the fuzz target `target`.
 fn valid_inputs(target: &str) -> Vec<Vec<u8>> {
     let (kind, schema, value) = match target.split('_').next() {
         Some("avro") => (Kind::Avro, AVRO, AVRO_VALUE),
@@ -54,7 +54,8 @@ fn valid_inputs(target: &str) -> Vec<Vec<u8>> {
     }
 }
 
-/// Changes a byte, or moves whole words, which more often leaves the syntax intact.
+/// Mutates `input` at a random position from `start` onwards: changes, inserts or removes one byte, or replaces
+/// the entire word there, which is more likely to leave the syntax valid.
 fn damage(input: &mut Vec<u8>, from: usize, random: &mut Random) {
     let word_at = |at: usize| {
         let length = input[at..].iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
