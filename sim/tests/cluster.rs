@@ -1,10 +1,16 @@
-//! Clusters: whole runs of several nodes with faults, in which no oracle may complain.
+//! Seed sweep of multi-node clusters on the full-node driver, with faults. No oracle may report a violation.
 //!
-//! `HIGHWATER_CLUSTER_SEED=n cargo sim --test cluster -- --nocapture` replays one seed, and with `HIGHWATER_TRACE=1` prints
-//! every event. `HIGHWATER_CLUSTER_SEEDS=a..b` runs a range up to the first failure, which it then makes as small as it goes. With `HIGHWATER_OFF=Guard` a guard is removed,
-//! with `HIGHWATER_CLUSTER_NODES=n` all runs have that many nodes, with `HIGHWATER_CLUSTER_PROFILE=power-loss` faults are
-//! drawn from that profile, and `HIGHWATER_CLUSTER_MS=n` says how long they go on. `HIGHWATER_CLUSTER_SCENARIO=name` runs
-//! what that file of `scenarios/` says, and `HIGHWATER_CLUSTER_BLIND=1` leaves out the oracles, to see what they cost.
+//! `HIGHWATER_CLUSTER_SEED=n cargo sim --test cluster -- --nocapture` replays one seed. Other environment
+//! variables:
+//!
+//! - `HIGHWATER_TRACE=1` prints every event.
+//! - `HIGHWATER_CLUSTER_SEEDS=a..b` runs a range of seeds up to the first failure, which it then shrinks.
+//! - `HIGHWATER_OFF=Guard` disables a guard.
+//! - `HIGHWATER_CLUSTER_NODES=n` sets the number of nodes of all runs.
+//! - `HIGHWATER_CLUSTER_PROFILE=power-loss` draws the faults from that profile.
+//! - `HIGHWATER_CLUSTER_MS=n` sets how long faults are injected.
+//! - `HIGHWATER_CLUSTER_SCENARIO=name` runs that file from `scenarios/`.
+//! - `HIGHWATER_CLUSTER_BLIND=1` disables the oracles, to measure their cost.
 #![cfg(madsim)]
 
 use highwater_sim::direct::Profile;
@@ -14,25 +20,27 @@ use highwater_sim::whole::sweep::Sweep;
 use std::path::Path;
 
 fn number_of(variable: &str) -> Option<u64> {
-    let number = |text: String| text.parse().unwrap_or_else(|_| panic!("{variable} is a number"));
+    let number = |text: String| text.parse().unwrap_or_else(|_| panic!("{variable} must be a number"));
     std::env::var(variable).ok().map(number)
 }
 
-/// Which faults are drawn, as scenarios write it.
+/// Reads the fault profile from `HIGHWATER_CLUSTER_PROFILE`, which uses the same names as scenario files.
 fn profile() -> Option<Profile> {
     let name = std::env::var("HIGHWATER_CLUSTER_PROFILE").ok()?;
     Some(Scenario::parse(&format!("profile = '{name}'")).unwrap_or_else(|error| panic!("{error}")).profile)
 }
 
-/// What is left out, as the report of a failure names it.
+/// Reads the parts of a run to omit from `HIGHWATER_CLUSTER_WITHOUT`, which uses the same names as failure
+/// reports.
 fn without() -> Vec<RunPart> {
     let names = std::env::var("HIGHWATER_CLUSTER_WITHOUT").unwrap_or_default();
     let part = |name: &str| RunPart::all().find(|part| part.name() == name);
     let names = names.split(',').filter(|name| !name.is_empty());
-    names.map(|name| part(name).unwrap_or_else(|| panic!("{name} is no part of a run"))).collect()
+    names.map(|name| part(name).unwrap_or_else(|| panic!("{name} is not a part of a run"))).collect()
 }
 
-/// What all runs have in common. Each variable counts with a scenario, too: a failure that was made smaller names both.
+/// Builds the plan that all runs share from the environment. The variables also override a scenario, because
+/// the command for a shrunk failure specifies both.
 fn told() -> ClusterPlan {
     let plan = match std::env::var("HIGHWATER_CLUSTER_SCENARIO") {
         Ok(name) => {
@@ -51,7 +59,7 @@ fn told() -> ClusterPlan {
     }
 }
 
-/// The runs of a sweep.
+/// Returns the default plan of a seed sweep, which enables all workloads and fault kinds.
 fn with_everything() -> ClusterPlan {
     ClusterPlan {
         profile: Profile::Mixed,
@@ -80,7 +88,7 @@ fn with_everything() -> ClusterPlan {
 fn no_oracle_complains() {
     let sweep = Sweep::asked("HIGHWATER_CLUSTER_SEED", 0..10);
     let told = told();
-    // What the environment says, and otherwise drawn.
+    // Anything that the environment does not specify is drawn from the seed.
     let plan = |seed| ClusterPlan {
         seed,
         off: sweep.off.clone(),
@@ -88,17 +96,17 @@ fn no_oracle_complains() {
         is_printing: sweep.is_printing,
         ..told.clone()
     };
-    // A failure is shown as small as it goes, unless it was asked for as it is.
+    // Shrink a failure, unless a single seed was requested or the sweep continues after failures.
     let asked_for = std::env::var_os("HIGHWATER_CLUSTER_SEED").is_some() || sweep.keeps_going;
     let summary = sweep.run(|seed| {
         let (plan, outcome) = (plan(seed), run(&plan(seed)));
         if asked_for { outcome } else { shrink(&plan, outcome) }
     });
-    // A guard that never rejected shows where workload or faults are too weak to need it.
+    // A guard that never rejected anything shows where the workload or the faults are too weak to exercise it.
     summary.print();
     summary.assert_sound();
     let totals = &summary.totals;
-    assert!(totals.acked > 0 && totals.seen > 0, "a workload that does nothing would find nothing");
+    assert!(totals.acked > 0 && totals.seen > 0, "the workload must write and read records");
     let keeps = !asked_for && told.keeps && told.clients.is_none() && told.without.is_empty();
-    assert!(!keeps || totals.compacted > 0, "a topic from which nothing is cleaned shows nothing");
+    assert!(!keeps || totals.compacted > 0, "compaction must remove some records");
 }

@@ -1,7 +1,7 @@
-//! Mirrors: whole runs of two clusters, in which no oracle may complain.
+//! Seed sweep of two mirrored clusters on the full-node driver. No oracle may report a violation.
 //!
-//! `HIGHWATER_MIRROR_SEED=n cargo sim --test mirror no_oracle -- --nocapture` replays one seed, and `HIGHWATER_MIRROR_SEEDS=a..b`
-//! runs a range. `HIGHWATER_TRACE`, `HIGHWATER_OFF` and `HIGHWATER_KEEP_GOING` work as in the other sweeps.
+//! `HIGHWATER_MIRROR_SEED=n cargo sim --test mirror no_oracle -- --nocapture` replays one seed, and `HIGHWATER_MIRROR_SEEDS=a..b` runs a range. `HIGHWATER_TRACE`, `HIGHWATER_OFF` and `HIGHWATER_KEEP_GOING`
+//! work as in the other sweeps.
 #![cfg(madsim)]
 
 use highwater_sim::shared::scenario::{Scenario, Simulator};
@@ -9,7 +9,7 @@ use highwater_sim::whole::cluster::mirror::{MirrorPlan, run};
 use highwater_sim::whole::sweep::Sweep;
 use std::path::Path;
 
-/// How many seeds behind that of a scenario may stand in for it.
+/// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its bug.
 const SEEDS_MAX: u64 = 100;
 
 #[test]
@@ -20,9 +20,9 @@ fn no_oracle_complains() {
     summary.print();
     summary.assert_sound();
     let (totals, mirror) = (summary.totals, summary.totals.mirror);
-    assert!(totals.acked > 0 && totals.seen > 0, "a workload that does nothing would find nothing");
-    assert_eq!(mirror.promotions + mirror.failovers, summary.runs, "each run ends with a move");
-    assert!(summary.runs < 4 || mirror.collisions > 0, "producer ids that never collide show nothing");
+    assert!(totals.acked > 0 && totals.seen > 0, "the workload must write and read records");
+    assert_eq!(mirror.promotions + mirror.failovers, summary.runs, "each run ends with a promotion or a failover");
+    assert!(summary.runs < 4 || mirror.collisions > 0, "some producer ids must collide");
 }
 
 #[test]
@@ -46,6 +46,6 @@ fn what_was_found_once_is_found_again() {
             let complaint = run(&MirrorPlan { seed, off: vec![guard], is_printing: false }).complaint;
             complaint.is_some_and(|complaint| scenario.expect.iter().any(|oracle| oracle == complaint.oracle))
         });
-        assert!(is_found, "{}: without {guard:?} nobody complains", file.display());
+        assert!(is_found, "{}: without {guard:?} no oracle reports a violation", file.display());
     }
 }

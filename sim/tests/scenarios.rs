@@ -1,6 +1,7 @@
-//! Every file of `scenarios/`: what was found once is found again if its guard is removed, and not otherwise.
+//! Runs the files in `scenarios/` on the full-node driver. A scenario must pass with all guards enabled, and a
+//! single-node scenario must reproduce its bug when its guard is disabled.
 //!
-//! `HIGHWATER_SCENARIO=name cargo sim --test scenarios -- --nocapture` runs one of them, with its trace.
+//! `HIGHWATER_SCENARIO=name cargo sim --test scenarios -- --nocapture` runs one scenario and prints its trace.
 #![cfg(madsim)]
 
 use highwater_core::guard::Guard;
@@ -10,12 +11,12 @@ use highwater_sim::whole::history::Totals;
 use highwater_sim::whole::run::{Plan, RunResult, run};
 use std::path::Path;
 
-/// How many seeds behind the named one may stand in for it.
+/// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its bug.
 const SEEDS_MAX: u64 = 200;
 
 fn guard(name: &str) -> Guard {
     let found = Guard::ALL.iter().find(|guard| guard.name() == name);
-    *found.unwrap_or_else(|| panic!("{name} is no guard of core/src/guard.rs"))
+    *found.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard.rs"))
 }
 
 fn finds(scenario: &Scenario, guard: Guard) -> bool {
@@ -27,12 +28,13 @@ fn finds(scenario: &Scenario, guard: Guard) -> bool {
     })
 }
 
-/// The one that is asked for.
+/// Returns the name of the scenario that `HIGHWATER_SCENARIO` selects, if any.
 fn only() -> Option<String> {
     std::env::var("HIGHWATER_SCENARIO").ok()
 }
 
-/// Every scenario of a tier, with the name of its file; or the one that is asked for, if it is of that tier.
+/// Returns the scenarios for `simulator`, each with its file name. If `HIGHWATER_SCENARIO` is set, all other
+/// scenarios are dropped.
 fn of_tier(tier: Simulator) -> Vec<(String, Scenario)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let entries = std::fs::read_dir(dir).expect("the folder of scenarios");
@@ -44,14 +46,15 @@ fn of_tier(tier: Simulator) -> Vec<(String, Scenario)> {
         (file.display().to_string(), scenario)
     });
     let mut of_tier: Vec<_> = read.filter(|(_, scenario)| scenario.tier.contains(&tier)).collect();
-    assert!(of_tier.len() >= 3, "the scenarios are where they should be");
+    assert!(of_tier.len() >= 3, "too few scenario files were found");
     if let Some(name) = only() {
         of_tier.retain(|(file, _)| Path::new(file).file_stem().is_some_and(|stem| *stem == *name));
     }
     of_tier
 }
 
-/// A failure, with the command that runs its file again. The seed alone would be another run.
+/// Formats a failure with the command that reruns its scenario file. The seed alone would produce a different
+/// run.
 fn report(file: &str, outcome: &RunResult) -> String {
     let name = Path::new(file).file_stem().unwrap_or_default().display();
     let again = format!("HIGHWATER_SCENARIO={name} cargo sim --test scenarios");
@@ -64,7 +67,7 @@ fn what_was_found_once_is_found_again() {
         let sound = run(&Plan { durable: scenario.durable, ..Plan::of(scenario.seed) });
         assert_eq!(sound.complaint, None, "{}", report(&file, &sound));
         let Some(removed) = &scenario.removed else { continue };
-        assert!(finds(&scenario, guard(removed)), "{file}: without {removed} nobody complains");
+        assert!(finds(&scenario, guard(removed)), "{file}: without {removed} no oracle reports a violation");
     }
 }
 
@@ -86,7 +89,8 @@ fn a_cluster_lives_through_what_is_told_of_it() {
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }
 
-/// A scenario in which the operator achieves nothing shows nothing.
+/// Asserts that the replica moves, unclean elections and voter changes that the scenario requests took place.
+/// Otherwise the scenario would test nothing.
 fn did_what_it_says(file: &str, scenario: &Scenario, totals: &Totals) {
     for kind in &scenario.reshape {
         let count = match kind {
@@ -95,6 +99,6 @@ fn did_what_it_says(file: &str, scenario: &Scenario, totals: &Totals) {
             Reshape::Voters | Reshape::LostVoters => totals.voter_changes,
             Reshape::Leaders => continue,
         };
-        assert!(count > 0, "{file}: {kind:?} came to nothing: {totals:?}");
+        assert!(count > 0, "{file}: {kind:?} never happened: {totals:?}");
     }
 }

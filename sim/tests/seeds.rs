@@ -1,7 +1,8 @@
-//! Seeds: whole runs with faults, in which no oracle may complain.
+//! Seed sweep of single-node runs on the full-node driver, with faults. No oracle may report a violation.
 //!
-//! `HIGHWATER_SEED=n cargo sim -- --nocapture` replays one seed with its trace, `HIGHWATER_SEEDS=a..b` runs a range.
-//! With `HIGHWATER_OFF=Guard` a guard is removed: the seeds that then fail are the ones that need it.
+//! `HIGHWATER_SEED=n cargo sim -- --nocapture` replays one seed and prints its trace, and
+//! `HIGHWATER_SEEDS=a..b` runs a range. `HIGHWATER_OFF=Guard` disables a guard; the seeds that then fail are
+//! those that depend on it.
 #![cfg(madsim)]
 
 use highwater_sim::whole::history::Totals;
@@ -16,7 +17,7 @@ fn no_oracle_complains() {
     summary.print();
     summary.assert_sound();
     if summary.runs >= 100 {
-        // A workload that does nothing would find nothing.
+        // An idle workload would pass every oracle, so check that the runs did real work.
         let Totals { acked, seen, retries, crashes, frozen, commits, generations, admin, .. } =
             summary.totals;
         for (what, count) in [("acked", acked), ("seen", seen), ("crashes", crashes), ("commits", commits)] {

@@ -1,10 +1,12 @@
-//! Reads from their files which guards the bug bank and the scenarios switch off. Other binaries run them.
+//! Scans the source files of the bug bank and the scenario files for the guards that they disable. Other test
+//! binaries run those tests.
 
 use highwater_core::guard::Guard;
 use highwater_sim::shared::scenario::{Scenario, Simulator};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Returns the guards that a test of the bug bank or a scenario disables.
 pub(crate) fn switched_off() -> Vec<Guard> {
     let sim = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut guards = Vec::new();
@@ -13,7 +15,7 @@ pub(crate) fn switched_off() -> Vec<Guard> {
     }
     for file in files(&sim.join("../scenarios"), "toml") {
         let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
-        // A cluster of whole nodes runs a scenario only with all guards in place.
+        // The multi-node simulator runs scenarios only with all guards enabled.
         if scenario.tier.iter().any(|tier| *tier != Simulator::Cluster) {
             guards.extend(scenario.removed_guard().expect("it was checked when the file was read"));
         }
@@ -21,7 +23,8 @@ pub(crate) fn switched_off() -> Vec<Guard> {
     guards
 }
 
-/// The guards that are the first argument of a call of `found_by`, as `"Name"` or as `Guard::Name`.
+/// Returns the guards that `source` passes as the first argument of `found_by`, written as `"Name"` or
+/// `Guard::Name`.
 fn searched_for(source: &str) -> Vec<Guard> {
     let code: String = source.lines().filter_map(|line| line.split("//").next()).collect();
     let arguments = code.split("found_by(").skip(1).filter_map(|call| call.split(',').next());
@@ -31,7 +34,7 @@ fn searched_for(source: &str) -> Vec<Guard> {
 
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("the folder is there") {
+    for entry in fs::read_dir(folder).expect("the folder exists") {
         let path = entry.expect("the folder is readable").path();
         if path.is_dir() {
             found.extend(files(&path, extension));

@@ -1,4 +1,5 @@
-//! Tests of the core, compiled again where guards have switches, and the guards that each of them needs.
+//! Tests of the core crate, recompiled in a build where guards can be disabled, and the guards that each test
+//! depends on.
 #![allow(dead_code, unused_imports, reason = "the core's other tests use the rest of these modules")]
 
 #[path = "../../../core/tests/core/controller/mod.rs"]

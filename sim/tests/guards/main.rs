@@ -1,7 +1,7 @@
-//! Every guard has a run that fails without it, or a reason why there can be none.
+//! Checks that every guard has a run that fails without it, or a documented reason why no such run can exist.
 //!
-//! The bug bank and the scenarios show that for the guards whose loss an oracle notices within a few seeds. For each
-//! other guard, this binary names a short test, and runs it with the guard and without.
+//! The bug bank and the scenarios cover the guards whose absence an oracle detects within a few seeds. For
+//! every other guard, this binary lists a short test and runs it with the guard enabled and disabled.
 #![cfg(madsim)]
 
 mod bank;
@@ -11,18 +11,18 @@ mod storage;
 mod tier;
 
 use highwater_core::guard::{Guard, run as guards};
-// The tests of `core/mirror` look for these modules at the root.
+// The tests of `core/mirror` expect these modules at the crate root.
 use mirror::{copying, source, world};
 use std::panic::catch_unwind;
 
-/// A test, and the guards without any one of which it fails.
+/// A test function and the guards that it proves necessary: the test fails if any one of them is disabled.
 type Proof = (fn(), &'static [Guard]);
 
-/// Guards that no input can make reject, and why.
+/// The guards that need no proof because no input can make them reject, each with the reason.
 const REASONS: &[(Guard, &str)] = &[(
     Guard::AckMinIsr,
-    "An append with acks=all is answered in the step in which the high watermark passes it. Below `min.insync.replicas`, \
-     `HighWatermarkMinIsr` holds the high watermark back, and `AppendMinIsr` refuses a duplicate before it is answered.",
+    "An append with acks=all is acknowledged in the step in which the high watermark passes it. Below `min.insync.replicas`, \
+     `HighWatermarkMinIsr` holds the high watermark back, and `AppendMinIsr` rejects a duplicate before it is acknowledged.",
 )];
 
 fn proofs() -> impl Iterator<Item = &'static Proof> {
@@ -60,5 +60,5 @@ fn every_guard_has_a_proof_or_a_reason() {
         "nothing fails without {lacking:?}; docs/internals/blind-spots.md says how to add a proof"
     );
     let outdated: Vec<_> = proved.into_iter().filter(has_reason).collect();
-    assert!(outdated.is_empty(), "{outdated:?} have a proof now: remove their reasons");
+    assert!(outdated.is_empty(), "{outdated:?} have a proof now: remove their exemptions");
 }

@@ -1,4 +1,5 @@
-//! Tests of a mirror's decisions, compiled again where guards have switches, and the guards that each of them needs.
+//! Tests of the mirror's decisions, recompiled in a build where guards can be disabled, and the guards that
+//! each test depends on.
 #![allow(dead_code, reason = "the mirror's other tests use the rest of these modules")]
 
 #[path = "../../../core/mirror/tests/mirror/copying.rs"]
@@ -35,7 +36,8 @@ pub(crate) const PROOFS: &[Proof] = &[
     (moving::offsets_are_held_back_to_what_both_clusters_have, &[CopiedOffsetsHeldBack]),
 ];
 
-/// Asks the leader to cut its copy at offset 3, as if it were in this epoch and at this end. Returns its end afterwards.
+/// Asks the leader to truncate its mirrored log to offset 3, in a request planned for `leader_epoch` and the
+/// log end `end`. Returns the resulting log end offset.
 fn cut(world: &World, leader_epoch: i32, end: i64) -> i64 {
     let change = CopyChange::Cut(Offset(3));
     world.held(0, |held| {
@@ -52,7 +54,8 @@ fn a_change_that_was_decided_for_another_epoch_or_end_is_not_made() {
     assert_eq!(cut(&world, 1, 12), 3);
 }
 
-/// Followers would keep the batches that were cut, because the next ones have the same offsets and epoch.
+/// A leader must not truncate batches of its own epoch. Followers would keep them, because their replacements
+/// have the same offsets and epoch.
 fn a_leader_cuts_no_batch_of_its_own_epoch() {
     let mut world = copying::copied(copying::source(1, 4));
     assert_eq!(cut(&world, 0, 12), 12);

@@ -1,4 +1,4 @@
-//! Proofs for the guards of the broker's files, on a simulated disk.
+//! Tests on a simulated disk that prove the guards of the broker's storage layer necessary.
 
 use crate::Proof;
 use highwater_broker::storage::disk::{Disk, Submitted};
@@ -30,7 +30,8 @@ pub(crate) const PROOFS: &[Proof] = &[
     (a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there, &[Guard::FileForFollowerEpoch]),
 ];
 
-/// Only a whole node reports a clean stop to the controller, so this guard has a search.
+/// The guard that a seed search on the full-node driver proves necessary, because only a full node reports a
+/// clean shutdown to the controller.
 pub(crate) const SEARCHED: Guard = Guard::LostTailEndsLife;
 
 const NOW: Timestamp = Timestamp(1_000_000);
@@ -55,7 +56,8 @@ fn open_log(dir: &DataDir, topic: &str, id: u8) -> Result<Log, LogError> {
     dir.open_log(topic, partition, config, NOW).map(|(log, _)| log)
 }
 
-/// A disk after a clean stop, with the topics "a" and "b". Their batches differ only in what the records hold.
+/// Returns a disk after a clean shutdown that contains the topics "a" and "b". Their batches differ only in the
+/// record values.
 fn two_topics() -> SimDisk {
     let disk = SimDisk::new(0);
     let dir = open_dir(&disk);
@@ -76,23 +78,26 @@ fn two_topics() -> SimDisk {
     disk.kill()
 }
 
-/// O41: the checksums and offsets of its batches are right, so only the index can tell.
+/// O41: the batches of another topic's segment have valid checksums and offsets, so only the index can reveal
+/// the swap.
 fn a_segment_of_another_topic_is_refused() {
     let disk = two_topics();
     let segment = |topic: &str| Path::new("/data").join(topic).join("00000000000000000000.log");
-    disk.rename(&segment("b-0"), &segment("a-0")).expect("the segment is there");
+    disk.rename(&segment("b-0"), &segment("a-0")).expect("the segment exists");
     assert!(matches!(open_log(&open_dir(&disk), "a", 1), Err(LogError::Corrupt(_))));
 }
 
-/// ST-07: a power cut has undone half of the deletion of a topic, and a new one has its name.
+/// ST-07: a power loss has undone half of a topic's deletion, and a new topic reuses the name. The new topic
+/// must start empty.
 fn records_without_a_topic_id_go_to_no_new_topic() {
     let disk = two_topics();
-    disk.remove(&Path::new("/data/a-0").join(METADATA_FILE)).expect("the file is there");
+    disk.remove(&Path::new("/data/a-0").join(METADATA_FILE)).expect("the file exists");
     let log = open_log(&open_dir(&disk), "a", 3).expect("the name is free");
     assert_eq!(log.end(), Offset(0));
 }
 
-/// O40: an orderly stop does not sync the files of a log without records, so the next process has to.
+/// O40: a clean shutdown does not sync the files of an empty log, so the next process must sync them when it
+/// writes the first records.
 fn a_log_that_was_closed_blank_has_its_names_synced_with_its_first_records() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
@@ -118,13 +123,14 @@ fn batch_at(offset: i64, epoch: i32) -> StampedBatch {
     stamp(&builder.build(), Offset(offset), LeaderEpoch(epoch), None)
 }
 
-/// The reply waits in a link's queue. Meanwhile its leader becomes a follower, and writes another batch in the same place.
+/// A fetch reply waits in a link's queue while the leader becomes a follower, truncates, and writes another
+/// batch at the same file position. The queued batches must not be delivered.
 fn a_cut_voids_the_batches_that_wait_for_a_follower() {
     let disk = two_topics();
     let dir = open_dir(&disk);
     let mut log = open_log(&dir, "a", 1).expect("it was closed");
-    let plan = log.read(Offset(19), 1 << 20, log.end(), true).expect("the offset is there");
-    let part = Arc::new(FollowerPart::new(plan).expect("it lies in one file"));
+    let plan = log.read(Offset(19), 1 << 20, log.end(), true).expect("the offset exists");
+    let part = Arc::new(FollowerPart::new(plan).expect("the range is in one file"));
     let received = || batch::replicated(&Part::File(part.clone()).into_bytes().expect("it is always read"));
     assert!(received().is_ok() && sendable(&*part).is_some());
 
@@ -134,7 +140,8 @@ fn a_cut_voids_the_batches_that_wait_for_a_follower() {
     assert!(received().is_err() && sendable(&*part).is_none());
 }
 
-/// The leader of epoch 3 has handed the file's pages to the socket, and then fills them with batches of the next leader.
+/// The leader of epoch 3 hands file pages to the socket, and then overwrites them with batches of another
+/// leader. A reply may be sent from a file only if the follower would reject those batches.
 fn a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there() {
     let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(3));
     let now = Now { mono: Instant::ZERO, wall: NOW };
@@ -167,13 +174,14 @@ fn a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there() {
             &mut out,
         );
         let is_taken = out.drain().any(|effect| matches!(effect, Effect::Append(_)));
-        assert_ne!(is_taken, answer.may_be_sent_from_file(), "epoch {foreign_epoch} behind {last_epoch}");
+        assert_ne!(is_taken, answer.may_be_sent_from_file(), "epoch {foreign_epoch} after {last_epoch}");
         files_sent += usize::from(!is_taken);
     }
     assert_eq!(files_sent, 2);
 }
 
-/// PR-06 (KIP-966): all nodes go down, and node 1 loses power. It is back before node 3, and must not pass for complete.
+/// PR-06 (KIP-966): all nodes go down, and node 1 loses power. Node 1 restarts before node 3 and must not count
+/// as a complete replica.
 #[test]
 fn a_node_that_hides_its_power_cut_is_noticed() {
     const SEEDS_MAX: u64 = 30;
@@ -200,5 +208,5 @@ fn a_node_that_hides_its_power_cut_is_noticed() {
         complaint.is_some_and(|complaint| ["O1", "O7", "O20"].contains(&complaint.oracle))
     };
     let seed = (0..SEEDS_MAX).find(loses_records).expect("some seed loses acknowledged records");
-    assert_eq!(run(&plan(seed)).complaint, None, "seed {seed} is sound as the code is");
+    assert_eq!(run(&plan(seed)).complaint, None, "seed {seed} must pass with all guards enabled");
 }

@@ -1,4 +1,5 @@
-//! Guards of the object store that take a second cluster on one bucket, which no simulator has.
+//! Tests for the object store guards that need a second cluster on the same bucket, which no simulator
+//! provides.
 
 use crate::Proof;
 use highwater_core::guard::Guard::SweepHoldsClaim;
@@ -22,11 +23,11 @@ fn a_cluster_that_was_overtaken_deletes_nothing() {
     for time in [Timestamp(1), Timestamp(2)] {
         finish(backup::write(&store, 0, &image, time)).unwrap();
     }
-    // A restore has claimed the store, and may be reading the older backup.
+    // A restore has taken ownership of the store and may be reading the older backup.
     finish(claim(&store, 1, &Owner { mark: 2, ..owner }, Timestamp(3))).unwrap();
     let before = store.objects();
 
-    let claim = standing.claim().expect("the store was unclaimed");
+    let claim = standing.claim().expect("the store had no owner");
     let swept = finish(collect(
         &store,
         Collection { claim, lease: None, now: Timestamp(1000), delay: Duration::ZERO, present: &image },

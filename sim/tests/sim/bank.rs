@@ -1,5 +1,6 @@
-//! Historical bugs, planted one at a time: the oracle that is meant to notice does so within its budget of seeds, and the
-//! seed that shows it gives the same trace again.
+//! The bug bank for the direct driver. Each test reintroduces one historical bug by disabling a guard. The
+//! intended oracle must detect the bug within a budget of seeds, and the failing seed must reproduce the same
+//! trace.
 #![cfg(sim)]
 
 use highwater_core::guard::Guard;
@@ -9,12 +10,13 @@ use highwater_sim::shared::scenario::{Reshape, Scenario, Simulator, Workload};
 use highwater_sim::shared::tier::StoreFaults;
 use std::path::Path;
 
-/// Runs seeds with a guard removed until one of the expected oracles complains.
+/// Runs seeds with `guard` disabled until an oracle in `expect` reports a violation, and panics if none does.
+/// Also checks that the failing seed is reproducible and passes with the guard enabled.
 fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
     let mut others = Vec::new();
     for seed in base.seed..base.seed + seeds_max {
         let planted = Scenario { seed, removed: Some(guard.to_owned()), ..base.clone() };
-        let outcome = run(&planted, Options::default()).expect("this build has switches");
+        let outcome = run(&planted, Options::default()).expect("this build can disable guards");
         let Some(violation) = outcome.violation else { continue };
         if !expect.contains(&violation.oracle) {
             others.push((seed, violation.oracle));
@@ -22,12 +24,12 @@ fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
         }
         println!("{guard}: seed {seed}: {} {}", violation.oracle, violation.what);
         let again = run(&planted, Options::default()).expect("it ran before");
-        assert_eq!(again.trace_hash, outcome.trace_hash, "{guard}: seed {seed} is one run");
+        assert_eq!(again.trace_hash, outcome.trace_hash, "{guard}: seed {seed} must be deterministic");
         let sound = run(&Scenario { seed, ..base.clone() }, Options::default()).expect("nothing is removed");
-        assert_eq!(sound.violation, None, "{guard}: seed {seed} is sound as the code is");
+        assert_eq!(sound.violation, None, "{guard}: seed {seed} must pass with all guards enabled");
         return;
     }
-    panic!("{guard}: none of {expect:?} complains in {seeds_max} seeds; others: {others:?}");
+    panic!("{guard}: none of {expect:?} reports a violation in {seeds_max} seeds; others: {others:?}");
 }
 
 fn scenario(profile: Profile) -> Scenario {
@@ -47,27 +49,29 @@ fn every_scenario_shows_its_bug_without_its_guard() {
     }
 }
 
-/// PR-01 (KIP-101).
+/// PR-01 (KIP-101): a follower truncates its log to its high watermark instead of the point where it diverges
+/// from the leader.
 #[test]
 fn a_follower_that_cuts_its_log_at_its_high_watermark_is_noticed() {
     found_by("FollowerKeepsTail", &scenario(Profile::FastElections), &["O1", "O2", "O7"], 200);
 }
 
-/// OF-04 (KAFKA-5600).
+/// OF-04 (KAFKA-5600): a coordinator serves committed offsets before it has loaded its entire log.
 #[test]
 fn a_committed_offset_read_before_the_log_was_is_noticed() {
     let base = Scenario { workload: Some(Workload::default()), ..scenario(Profile::FastElections) };
     found_by("CoordinatorLoaded", &base, &["O20", "O24"], 2000);
 }
 
-/// PR-05 (KIP-497).
+/// PR-05 (KIP-497): the high watermark advances without waiting for the members of a proposed ISR.
 #[test]
 fn a_high_watermark_that_ignores_the_proposed_isr_is_noticed() {
     found_by("HighWatermarkMaximalIsr", &scenario(Profile::Mixed), &["O1", "O7", "O10"], 2000);
 }
 
-/// A whole replica stays out of the ISR of an idle partition: its leader refused its position right before it led, and was not
-/// told of it again. It takes topics that are made while other records flow, and nodes that hear of them at different times.
+/// A caught-up replica stays out of the ISR of an idle partition: the leader rejected its position just before
+/// becoming leader, and the position is never reported again. The bug needs topics that are created under load,
+/// and nodes that learn of them at different times.
 #[test]
 fn a_position_that_is_told_only_once_is_noticed() {
     let network = NetworkFaults { tail_permille: 20, ..NetworkFaults::default() };
@@ -78,13 +82,15 @@ fn a_position_that_is_told_only_once_is_noticed() {
     found_by("ReplicaPositionTaken", &base, &["L2"], 500);
 }
 
+/// Runs `scenario` with all guards enabled, and returns whether the guard called `name` rejected anything.
 fn rejects(name: &str, scenario: &Scenario) -> bool {
     let outcome = run(scenario, Options::default()).expect("nothing is removed");
     assert_eq!(outcome.violation, None, "{name}: seed {}", scenario.seed);
     outcome.guards.iter().any(|guard| guard.name == name && guard.rejects > 0)
 }
 
-/// Every guard has to reject in some run, or to have a reason why it cannot here.
+/// Every guard must reject something in some run, or have a documented reason why it cannot on the direct
+/// driver.
 #[test]
 fn every_guard_rejects_or_has_a_reason() {
     let profiles = [
@@ -98,7 +104,7 @@ fn every_guard_rejects_or_has_a_reason() {
     ];
     let mut silent: SortedSet<_> =
         Guard::ALL.iter().map(|guard| guard.name()).filter(|name| silence(name).is_none()).collect();
-    // The mixed runs below take hundreds of seeds to make these two reject.
+    // The mixed runs below would need hundreds of seeds to make these two guards reject.
     let rare = [("MarkerCoordinatorEpoch", transacting(Profile::Zombie)), ("StoreWins", unclean_tiering())];
     for (name, base) in rare {
         assert!(
@@ -136,14 +142,15 @@ fn every_guard_rejects_or_has_a_reason() {
     panic!("these never rejected: {silent:?}");
 }
 
-/// CQ-02 (KAFKA-10533).
+/// CQ-02 (KAFKA-10533): a quorum leader or follower counts metadata records towards a commit before it has
+/// flushed them.
 #[test]
 fn metadata_acknowledged_before_the_flush_are_noticed() {
     found_by("QuorumLeaderFlushed", &scenario(Profile::PowerLoss), &["O39", "O40", "O5"], 200);
     found_by("QuorumFetchFlushed", &scenario(Profile::PowerLoss), &["O44"], 3);
 }
 
-/// OF-01 (KIP-447).
+/// OF-01 (KIP-447): the coordinator accepts an offset commit from a member of an old group generation.
 #[test]
 fn a_commit_of_an_old_generation_is_noticed() {
     let workload = Workload { members: 3, ..Workload::default() };
@@ -151,28 +158,31 @@ fn a_commit_of_an_old_generation_is_noticed() {
     found_by("GroupGeneration", &base, &["O20", "O21", "O22"], 200);
 }
 
-/// CQ-11: what the controller tells is what nobody takes back.
+/// CQ-11: the controller replies from uncommitted metadata, which can later be rolled back.
 #[test]
 fn an_answer_from_metadata_that_are_not_committed_is_noticed() {
     found_by("AnswerCommitted", &scenario(Profile::Mixed), &["O37"], 200);
 }
 
-/// CQ-05: voters are removed and added while nodes are killed and cut off, and operators ask again.
+/// CQ-05: two voter changes overlap. Voters are removed and added while nodes are killed and partitioned, and
+/// operators retry their requests.
 #[test]
 fn a_second_change_of_voters_before_the_first_is_committed_is_noticed() {
     let base = Scenario { nodes: 4, reshape: vec![Reshape::Voters], ..scenario(Profile::FastElections) };
     found_by("QuorumVoterChangeAlone", &base, &["O39"], 2000);
 }
 
-/// Logs of single partitions fail, of a topic of which one copy suffices, too: there the last complete replica may be it.
+/// Returns a scenario in which the logs of individual partitions fail. It includes a topic that requires only
+/// one in-sync replica, where the failed log may be the last complete replica.
 fn failing_logs() -> Scenario {
     Scenario { reshape: vec![Reshape::Unclean], ..scenario(Profile::FailingLogs) }
 }
 
-/// A log that failed leads nothing and is in no ISR.
+/// A replica whose log has failed must not lead or be in the ISR.
 #[test]
 fn a_failed_log_that_is_counted_on_is_noticed() {
-    // The only replica fails. Its broker is fenced and let in again, so the controller looks for a leader.
+    // The log of the only replica fails. Its broker is fenced and unfenced, so the controller tries to elect a
+    // leader.
     let faults = [
         (2000, Fault::LogError { node: 1 }),
         (2500, Fault::Pause { node: 1 }),
@@ -183,10 +193,11 @@ fn a_failed_log_that_is_counted_on_is_noticed() {
     found_by("FailedReplicaLeadsNothing", &base, &["O1", "O7", "O9"], 10);
 }
 
-/// O41: a log is damaged behind the back of its process, which serves and copies what it finds there.
+/// O41: a log is damaged on disk while its broker runs, and the broker serves and replicates the damaged
+/// records unchecked.
 #[test]
 fn damaged_records_that_are_served_unchecked_are_noticed() {
-    // Node 2 is away, and copies what was damaged meanwhile when it is back.
+    // Node 2 is paused. When it resumes, it replicates the records that were damaged in the meantime.
     let faults = [
         (1000, Fault::Pause { node: 2 }),
         (5000, Fault::DamageLog { node: 1, log: 100 }),
@@ -199,55 +210,56 @@ fn damaged_records_that_are_served_unchecked_are_noticed() {
     found_by("RecordsChecked", &base, &["O41"], 40);
 }
 
-/// SH-01: a record that a member has is finished by another one.
+/// SH-01: a share group member acknowledges a record that another member has acquired.
 #[test]
 fn an_acknowledgement_of_what_another_member_has_is_noticed() {
     found_by("ShareRecordsHeld", &scenario(Profile::Mixed), &["O32"], 20);
 }
 
-/// SH-02: a record is said to be done before that is stored, and comes back.
+/// SH-02: an acknowledgement is confirmed before it is persisted, so the record can be delivered again.
 #[test]
 fn an_acknowledgement_that_is_answered_before_it_is_stored_is_noticed() {
     found_by("ShareAcknowledgedStored", &scenario(Profile::Mixed), &["O34", "O35"], 20);
 }
 
-/// SH-03: a leader that was deposed goes on writing the group's state.
+/// SH-03: a deposed leader keeps writing the share group's state.
 #[test]
 fn a_deposed_leader_that_writes_the_state_of_a_share_group_is_noticed() {
     found_by("ShareWriteByOwner", &scenario(Profile::Mixed), &["O34", "O35"], 100);
 }
 
-/// PR-06 (KIP-966): a broker that is let in, and dies before its disk knows of it, counts as one that lost records.
+/// PR-06 (KIP-966): a broker is unfenced and dies before it has persisted its registration, so it wrongly
+/// counts as having lost records.
 #[test]
 fn a_broker_let_in_before_its_disk_knows_of_it_is_noticed() {
     found_by("LetInOnceRemembered", &scenario(Profile::Mixed), &["O44"], 300);
 }
 
-/// KIP-1222.
+/// KIP-1222: renewing an acquisition lock must restart the lock's duration.
 #[test]
 fn a_renewal_that_gives_no_more_time_is_noticed() {
     found_by("ShareRenewalFromNow", &scenario(Profile::Mixed), &["O32"], 300);
 }
 
-/// The load takes the rebalance time-out for that of the session.
+/// The bug: when a coordinator reloads a member, it uses the rebalance timeout as the session timeout.
 #[test]
 fn a_member_that_a_reload_would_change_is_noticed() {
     found_by("MemberReloadedWhole", &scenario(Profile::Mixed), &["O24"], 300);
 }
 
-/// Each heartbeat adds a whole lease to the one before.
+/// The bug: each heartbeat adds a full lease duration to the end of the previous lease.
 #[test]
 fn a_lease_that_outlasts_the_session_is_noticed() {
     found_by("LeaseNotAddedUp", &scenario(Profile::Mixed), &["O48"], 300);
 }
 
-/// The heartbeats of the living keep it in the group.
+/// The bug: the heartbeats of live members keep a dead member in the group.
 #[test]
 fn a_dead_member_that_keeps_its_partitions_is_noticed() {
     found_by("HeartbeatOfOneMember", &scenario(Profile::Mixed), &["O23"], 300);
 }
 
-/// Only the clients of transactions.
+/// Returns a scenario that runs only the transactional clients.
 fn transacting(profile: Profile) -> Scenario {
     let workload = Workload {
         idempotent_producers: 0,
@@ -260,11 +272,11 @@ fn transacting(profile: Profile) -> Scenario {
     Scenario { transacts: true, partitions: 1, workload: Some(workload), ..scenario(profile) }
 }
 
-/// TX-01 (KIP-890).
+/// TX-01 (KIP-890): a delayed write opens a transaction on a partition after the coordinator has ended it.
 #[test]
 fn a_late_write_that_opens_a_transaction_is_noticed() {
     found_by("TransactionVerified", &transacting(Profile::Mixed), &["O27", "O28", "O29", "O31"], 1000);
-    // The marker has to overtake the confirmation.
+    // This bug needs the marker to overtake the coordinator's verification reply.
     let network = NetworkFaults { tail_permille: 60, ..NetworkFaults::default() };
     found_by(
         "TransactionStillOpen",
@@ -274,18 +286,19 @@ fn a_late_write_that_opens_a_transaction_is_noticed() {
     );
 }
 
-/// TX-01 (KIP-890, KAFKA-6119).
+/// TX-01 (KIP-890, KAFKA-6119): the producer epoch stays valid after its transaction has ended or timed out.
 #[test]
 fn an_epoch_that_outlives_its_transaction_is_noticed() {
     found_by("TransactionEndsEpoch", &transacting(Profile::Mixed), &["O26", "O27", "O28"], 1000);
     found_by("TimeoutEndsEpoch", &transacting(Profile::Mixed), &["O26", "O27", "O28"], 1000);
 }
 
-/// TX-01 (KIP-1228).
+/// TX-01 (KIP-1228): a duplicated marker, or a duplicated reply to a marker, is applied to the next
+/// transaction.
 #[test]
 fn a_marker_or_its_answer_that_counts_twice_is_noticed() {
     found_by("MarkerOnce", &transacting(Profile::Mixed), &["O26", "O27", "O28", "O31"], 1000);
-    // The late answer matters only if the marker of the next transaction is lost.
+    // The late reply matters only if the marker of the next transaction is lost.
     let network = NetworkFaults {
         drop_permille: 50,
         duplicate_permille: 500,
@@ -296,89 +309,95 @@ fn a_marker_or_its_answer_that_counts_twice_is_noticed() {
     found_by("MarkedThisTransaction", &lossy, &["O26", "O27", "O28", "O31"], 1000);
 }
 
-/// TX-03 (KAFKA-9807).
+/// TX-03 (KAFKA-9807): a `read_committed` fetch reads past the first open transaction.
 #[test]
 fn a_read_behind_an_open_transaction_is_noticed() {
     found_by("StableBeforeOpen", &transacting(Profile::None), &["O27"], 1000);
 }
 
-/// TX-04.
+/// TX-04: a transaction coordinator replies or sends markers before its state is committed, so its successor
+/// may not know that state.
 #[test]
 fn a_coordinator_that_acts_on_what_its_successor_will_not_know_is_noticed() {
     found_by("TransactionLogged", &transacting(Profile::Mixed), &["O26", "O28", "O31"], 1000);
     found_by("MarkerAfterDecision", &transacting(Profile::Mixed), &["O26", "O28", "O31"], 1000);
 }
 
-/// TX-05.
+/// TX-05: a partition accepts a transaction marker from a coordinator that has been replaced.
 #[test]
 fn a_marker_of_a_deposed_coordinator_is_noticed() {
     found_by("MarkerCoordinatorEpoch", &transacting(Profile::Zombie), &["O26", "O28"], 1000);
 }
 
-/// TX-06.
+/// TX-06: the transaction coordinator accepts a request with an old producer epoch.
 #[test]
 fn a_request_of_an_old_epoch_is_noticed() {
     found_by("TransactionEpoch", &transacting(Profile::None), &["O26", "O27", "O29", "O30"], 1000);
 }
 
-/// TX-07 (KAFKA-17507), KIP-447.
+/// TX-07 (KAFKA-17507), KIP-447: an offset fetch returns an offset that does not yet reflect a transactional
+/// commit.
 #[test]
 fn an_offset_that_lags_behind_its_transaction_is_noticed() {
     found_by("MarkerApplied", &transacting(Profile::Mixed), &["O30", "O31"], 1000);
     found_by("OffsetStable", &transacting(Profile::Mixed), &["O30", "O31"], 1000);
 }
 
-/// ID-03.
+/// ID-03: a batch of a new transaction is dropped as a duplicate of a batch of an aborted transaction.
 #[test]
 fn a_record_that_is_called_a_duplicate_of_an_aborted_one_is_noticed() {
     found_by("DuplicateOfThisTransaction", &transacting(Profile::None), &["O26"], 1000);
 }
 
-/// OF-07 (KIP-207).
+/// OF-07 (KIP-207): a new leader returns the latest offset before its high watermark has caught up.
 #[test]
 fn a_latest_offset_that_falls_after_an_election_is_noticed() {
     found_by("LatestOffsetKnown", &scenario(Profile::Mixed), &["O5"], 1000);
 }
 
-/// Only the members of groups of all types.
+/// Returns a scenario that runs only group members, of all group types.
 fn migrating(profile: Profile) -> Scenario {
     Scenario { transacts: false, migrates: true, partitions: 6, ..transacting(profile) }
 }
 
-/// KIP-848: a partition waits for its last owner, and for a new epoch.
+/// KIP-848: a partition moves to a new member only after its previous owner has released it, and only in a new
+/// epoch.
 #[test]
 fn a_partition_that_moves_too_early_is_noticed() {
     found_by("PartitionReleased", &migrating(Profile::None), &["O22", "assertion"], 200);
     found_by("OneTargetPerEpoch", &migrating(Profile::Mixed), &["O22"], 2000);
 }
 
-/// GC-03 (KIP-1251).
+/// GC-03 (KIP-1251): a commit with an older member epoch is accepted for a partition that has since been
+/// reassigned.
 #[test]
 fn a_commit_for_a_partition_that_has_moved_is_noticed() {
     found_by("AssignmentEpoch", &migrating(Profile::None), &["O22"], 200);
 }
 
-/// The rack of a member is lost with its first heartbeat that leaves it out.
+/// The bug: a member's rack is lost at the first heartbeat that omits it.
 #[test]
 fn a_field_that_is_lost_when_it_is_left_out_is_noticed() {
     found_by("LeftOutStays", &migrating(Profile::None), &["O54"], 10);
 }
 
-/// Each epoch has one owner for each partition, and still two members work on one at the same moment.
+/// The bug: two members process a partition at the same time, although each epoch has only one owner per
+/// partition.
 #[test]
 fn a_partition_that_moves_while_its_owner_works_on_it_is_noticed() {
     found_by("SilenceReleasesNothing", &migrating(Profile::None), &["O52"], 20);
     found_by("CooperativeMemberOwns", &migrating(Profile::None), &["O52"], 40);
 }
 
-/// A group changes between the classic protocol and that of KIP-848 while its members work.
+/// A group switches between the classic protocol and the KIP-848 protocol while its members are active, and
+/// must carry over their assignments and its epoch.
 #[test]
 fn a_change_of_protocol_that_forgets_what_members_hold_is_noticed() {
     found_by("UpgradeKeepsRevoking", &migrating(Profile::None), &["O56"], 400);
     found_by("DowngradeKeepsEpoch", &migrating(Profile::None), &["O56"], 100);
 }
 
-/// KIP-1071.
+/// KIP-1071: a streams task must not be assigned to two threads of the same process.
 #[test]
 fn two_threads_of_a_process_with_one_task_are_noticed() {
     found_by("OneCopyPerProcess", &migrating(Profile::None), &["O52"], 40);
@@ -389,7 +408,7 @@ fn a_member_that_is_removed_before_its_deadlines_is_noticed() {
     found_by("ReleaseEndsDeadline", &migrating(Profile::None), &["O53"], 10);
 }
 
-/// A member of a streams group takes the id of a consumer group, or the other way round.
+/// The bug: a member of a streams group takes over the id of a consumer group, or vice versa.
 #[test]
 fn a_group_that_takes_the_id_of_another_is_noticed() {
     found_by("GroupIdOfOneType", &migrating(Profile::None), &["O24", "O53", "assertion"], 20);
@@ -407,13 +426,15 @@ fn a_partition_that_comes_later_and_is_never_assigned_is_noticed() {
     );
 }
 
-/// The producer lives and ends the transaction itself, so only the audit of deadlines sees it.
+/// The bug: a new coordinator does not time out an inherited transaction. The producer is alive and ends the
+/// transaction itself, so only the audit of deadlines detects it.
 #[test]
 fn a_transaction_without_a_time_out_is_noticed() {
     found_by("InheritedTransactionTimed", &transacting(Profile::FastElections), &["O24"], 40);
 }
 
-/// It takes three transactions that overlap in one partition.
+/// The bug: a fetch response omits an aborted transaction. It needs three transactions that overlap in one
+/// partition.
 #[test]
 fn an_aborted_transaction_that_readers_are_not_told_of_is_noticed() {
     found_by(
@@ -424,19 +445,20 @@ fn an_aborted_transaction_that_readers_are_not_told_of_is_noticed() {
     );
 }
 
-/// The mistake is in the broker's code that turns settings into parameters.
+/// The bug: a replica gets the wrong `min.insync.replicas`, in the broker code that converts settings into
+/// machine parameters.
 #[test]
 fn a_setting_that_does_not_reach_its_machine_is_noticed() {
     found_by("MinIsrAsSet", &scenario(Profile::FastElections), &["O14"], 20);
 }
 
-/// The clients of the schema registry, and no others that cost time.
+/// Returns a scenario with the schema registry's clients, without the other clients that would slow it down.
 fn registry(profile: Profile) -> Scenario {
     let workload = Workload { idempotent_producers: 0, groups: 0, ..Workload::default() };
     Scenario { has_schemas: true, workload: Some(workload), ..scenario(profile) }
 }
 
-/// schema-registry#858.
+/// schema-registry#858: an import reuses a schema id for a different schema.
 #[test]
 fn an_id_with_two_schemas_is_noticed() {
     found_by("SchemaIdMeansOne", &registry(Profile::None), &["O66"], 50);
@@ -457,31 +479,34 @@ fn two_versions_that_were_checked_against_the_same_predecessor_are_noticed() {
     found_by("SchemaPlanCurrent", &registry(Profile::None), &["O69"], 50);
 }
 
-/// Every seed has an object store whose requests do not fail, and no clients that have nothing to do with it.
+/// Returns a scenario in which every seed has a fault-free object store, without the clients that are
+/// irrelevant to tiering.
 fn tiering(profile: Profile) -> Scenario {
     let workload =
         Workload { groups: 0, churn_permille: 0, leader_moves_permille: 100, ..Workload::default() };
     Scenario { store: Some(StoreFaults::default()), workload: Some(workload), ..scenario(profile) }
 }
 
-/// The same with transactions, of which some stay open for long.
+/// Returns a tiering scenario with transactions, some of which stay open for a long time.
 fn tiering_transactions() -> Scenario {
     Scenario { store: Some(StoreFaults::default()), varies: true, ..transacting(Profile::None) }
 }
 
-/// The leader deletes its segments after the PUT, and the controller may never take the pointer.
+/// The bug: the leader deletes its local segments right after the upload, although the controller may never
+/// commit the manifest pointer.
 #[test]
 fn a_local_deletion_before_the_pointer_is_committed_is_noticed() {
     found_by("LocalDeletionBelowPointer", &tiering(Profile::None), &["O71"], 10);
 }
 
-/// A leader stands still between its upload and its proposal, and is deposed meanwhile.
+/// A leader stalls between its upload and its pointer proposal, and is deposed in the meantime. The controller
+/// must reject the pointer.
 #[test]
 fn a_pointer_from_a_deposed_leader_is_noticed() {
     found_by("PointerLeaderEpoch", &tiering(Profile::Zombie), &["O72"], 100);
 }
 
-/// A copy of an old proposal arrives behind a newer one.
+/// A duplicate of an old pointer proposal arrives after a newer one. The controller must reject it.
 #[test]
 fn a_pointer_that_goes_back_is_noticed() {
     found_by("PointerVersion", &tiering(Profile::LostAnswers), &["O72"], 100);

@@ -1,8 +1,9 @@
-//! Historical bugs, planted one at a time in whole nodes: the oracle that is meant to notice does so within its budget of
-//! seeds, the seed that shows it gives the same trace again, and is sound as the code is.
+//! The bug bank for the full-node driver. Each test reintroduces one historical bug by disabling a guard. The
+//! intended oracle must detect the bug within a budget of seeds, and the failing seed must reproduce the same
+//! trace and pass with the guard enabled.
 //!
-//! `bank.rs` has the same of the machines alone, with more of the bank. Whole nodes cost several times more, so each
-//! bug has a bias of the faults here that leads to it in a few seeds.
+//! `bank.rs` does the same on the direct driver, for more bugs. Full nodes are several times more expensive, so
+//! each test here biases the faults to trigger its bug within a few seeds.
 #![cfg(madsim)]
 
 use highwater_core::guard::Guard;
@@ -12,15 +13,17 @@ use highwater_sim::whole::cluster::{ClusterPlan, Disaster, run};
 use highwater_sim::whole::history::{TierTotals, Totals};
 use highwater_sim::whole::sweep::Sweep;
 
-/// Far more than any bug needs, so that a change of the node, which shifts what seeds do, fails no test.
+/// The seed budget of each test. It is far larger than any bug needs, so that tests survive changes to the node
+/// that alter what each seed does.
 const SEEDS_MAX: u64 = 300;
 
 fn guard(name: &str) -> Guard {
     let found = Guard::ALL.iter().find(|guard| guard.name() == name);
-    *found.unwrap_or_else(|| panic!("{name} is no guard of core/src/guard.rs"))
+    *found.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard.rs"))
 }
 
-/// Three nodes that go wrong for some seconds, and nobody who moves replicas about.
+/// Returns a plan for three nodes with faults from `profile` for `seconds`, and without an operator that
+/// reassigns replicas.
 fn plan(profile: Profile, seconds: u64) -> ClusterPlan {
     ClusterPlan {
         nodes: Some(3),
@@ -32,7 +35,7 @@ fn plan(profile: Profile, seconds: u64) -> ClusterPlan {
     }
 }
 
-/// So little other work that a run can be long.
+/// Returns a workload of only slow idempotent producers, which is light enough for long runs.
 fn slow_producers() -> Workload {
     Workload {
         plain_producers: 0,
@@ -44,9 +47,10 @@ fn slow_producers() -> Workload {
     }
 }
 
-/// Runs seeds with a guard removed until one of the expected oracles complains.
+/// Runs seeds with the guard `removed` disabled until an oracle in `expect` reports a violation, and panics if
+/// none does. Also checks that the failing seed is reproducible and passes with the guard enabled.
 ///
-/// `HIGHWATER_BANK_SEEDS=a..b` tries other seeds.
+/// `HIGHWATER_BANK_SEEDS=a..b` selects other seeds.
 fn found_by(removed: &str, base: &ClusterPlan, expect: &[&str]) {
     let seeds = Sweep::asked("HIGHWATER_BANK_SEED", 0..SEEDS_MAX).seeds;
     let mut others = Vec::new();
@@ -63,35 +67,37 @@ fn found_by(removed: &str, base: &ClusterPlan, expect: &[&str]) {
         }
         println!("{removed}: seed {seed}: {} {}", complaint.oracle, complaint.what);
         let again = run(&planted);
-        assert_eq!(again.text_hash, outcome.text_hash, "{removed}: seed {seed} is one run");
+        assert_eq!(again.text_hash, outcome.text_hash, "{removed}: seed {seed} must be deterministic");
         let sound = run(&ClusterPlan { seed, ..base.clone() });
-        assert_eq!(sound.complaint, None, "{removed}: seed {seed} is sound as the code is");
+        assert_eq!(sound.complaint, None, "{removed}: seed {seed} must pass with all guards enabled");
         return;
     }
-    panic!("{removed}: none of {expect:?} complains in seeds {seeds:?}; others: {others:?}");
+    panic!("{removed}: none of {expect:?} reports a violation in seeds {seeds:?}; others: {others:?}");
 }
 
-/// PR-01 (KIP-101).
+/// PR-01 (KIP-101): a follower truncates its log to its high watermark instead of the point where it diverges
+/// from the leader.
 #[test]
 fn a_follower_that_cuts_its_log_at_its_high_watermark_is_noticed() {
     found_by("FollowerKeepsTail", &plan(Profile::FastElections, 8), &["O1", "O2", "O7"]);
 }
 
-/// PR-05 (KIP-497).
+/// PR-05 (KIP-497): the high watermark advances without waiting for the members of a proposed ISR.
 #[test]
 fn a_high_watermark_that_ignores_the_proposed_isr_is_noticed() {
     found_by("HighWatermarkMaximalIsr", &plan(Profile::OneWay, 8), &["O1", "O7", "O10"]);
 }
 
-/// PR-06 (KIP-966).
+/// PR-06 (KIP-966): the last replica in the ISR becomes leader although it lost records in a power loss.
 #[test]
 fn a_last_replica_that_leads_although_it_lost_records_is_noticed() {
-    // O20: what is lost may be a commit.
+    // O20 is included because the lost record may be an offset commit.
     let expect = ["O1", "O7", "O9", "O14", "O20"];
     found_by("EligibleLeadersKept", &plan(Profile::PowerLoss, 8), &expect);
 }
 
-/// CQ-02 (KAFKA-10533). One node of three is down, so each commit needs the disks of both others.
+/// CQ-02 (KAFKA-10533): metadata records count towards a commit before they are flushed. One of three nodes is
+/// down, so each commit needs the disks of both others.
 #[test]
 fn metadata_acknowledged_before_the_flush_are_noticed() {
     let faults = vec![PlannedFault { at_ms: 0, fault: Fault::Kill { node: 3 } }];
@@ -100,7 +106,8 @@ fn metadata_acknowledged_before_the_flush_are_noticed() {
     found_by("QuorumFetchFlushed", &base, &["O39"]);
 }
 
-/// Of five nodes two die, so that a third is alone in sync for a while. Then that one dies, and the two come back.
+/// Returns rounds of faults for five nodes. Two nodes are killed, so that a third is the only in-sync replica
+/// for a while. Then the third is killed and the first two restart.
 fn a_lone_leader_gives_way(rounds: u64) -> Vec<PlannedFault> {
     let round = |round: u64| {
         let [one, two, lone] = [0, 1, 2].map(|n| ((round + n) % 5 + 1) as usize);
@@ -118,7 +125,8 @@ fn a_lone_leader_gives_way(rounds: u64) -> Vec<PlannedFault> {
     (0..rounds).flat_map(round).collect()
 }
 
-/// KIP-107, KIP-966: a deletion does not wait for whoever is out of the ISR, and with too few inside of it he may be elected.
+/// KIP-107, KIP-966: DeleteRecords does not wait for replicas outside the ISR. If the ISR is below its minimum,
+/// such a replica may be elected and expose the deleted records again.
 #[test]
 fn a_leader_that_brings_deleted_records_back_is_noticed() {
     let base =
@@ -126,33 +134,34 @@ fn a_leader_that_brings_deleted_records_back_is_noticed() {
     found_by("DeletionMinIsr", &base, &["O13"]);
 }
 
-/// OF-01 (KIP-447).
+/// OF-01 (KIP-447): the coordinator accepts an offset commit from a member of an old group generation.
 #[test]
 fn a_commit_of_an_old_generation_is_noticed() {
     found_by("GroupGeneration", &plan(Profile::Zombie, 8), &["O20", "O21", "O22"]);
 }
 
-/// Three nodes whose leaders are deposed without noticing, and a share group.
+/// Returns a plan for three nodes with a share group and faults from `profile`.
 fn sharing(profile: Profile) -> ClusterPlan {
     ClusterPlan { shares: true, ..plan(profile, 8) }
 }
 
-/// SH-01.
+/// SH-01: a share group member acknowledges a record that another member has acquired.
 #[test]
 fn an_acknowledgement_of_what_another_member_has_is_noticed() {
-    // On one partition, the record of a slow member soon goes to another.
+    // With a single partition, a slow member's record is soon redelivered to another member.
     let base = ClusterPlan { shares: true, clients: Some((1, slow_producers())), ..plan(Profile::None, 30) };
     found_by("ShareRecordsHeld", &base, &["O32"]);
 }
 
-/// SH-02 (KAFKA-17442).
+/// SH-02 (KAFKA-17442): an acknowledgement is confirmed before it is persisted, so the record can be delivered
+/// again.
 #[test]
 fn an_acknowledgement_that_is_answered_before_it_is_stored_is_noticed() {
     found_by("ShareAcknowledgedStored", &sharing(Profile::Mixed), &["O34"]);
 }
 
-/// One node after the other is cut off for just long enough to be deposed. What it asked the coordinator meanwhile arrives
-/// right after its successor's claim.
+/// Returns a plan that isolates one node after another, just long enough to depose it. The requests that the
+/// node sent to the share coordinator in the meantime arrive right after its successor has taken ownership.
 fn deposed_in_turn() -> ClusterPlan {
     let round = |round: u64| {
         let node = (round % 3 + 1) as usize;
@@ -169,37 +178,43 @@ fn deposed_in_turn() -> ClusterPlan {
     }
 }
 
-/// SH-03 (KAFKA-17796).
+/// SH-03 (KAFKA-17796): a deposed leader keeps writing the state of a share partition.
 #[test]
 fn a_deposed_leader_that_writes_the_state_of_a_share_group_is_noticed() {
     found_by("ShareWriteByOwner", &deposed_in_turn(), &["O33", "O34"]);
 }
 
-/// SH-03 (KAFKA-17002, KAFKA-19456).
+/// SH-03 (KAFKA-17002, KAFKA-19456): a deposed leader takes ownership of a share partition from its successor.
 #[test]
 fn a_deposed_leader_that_claims_the_state_of_a_share_group_is_noticed() {
     found_by("ShareClaimNotOlder", &deposed_in_turn(), &["O8", "O33", "O34"]);
 }
 
-/// SH-05 (KAFKA-19476). SH-04 has no test: a fate that could not be stored is stored again, never taken back.
+/// SH-05 (KAFKA-19476): a delivery whose lock times out does not count towards the delivery limit.
+///
+/// SH-04 has no test, because a record state that could not be persisted is written again and never rolled
+/// back.
 #[test]
 fn a_delivery_that_does_not_count_is_noticed() {
     found_by("ShareTimeoutCounted", &sharing(Profile::Zombie), &["O33"]);
 }
 
-/// The first write of a dead letter fails, as its topic is being made, and the cell is dropped with its retry.
+/// The bug: the first write of a dead letter fails because its topic is still being created, and the cell is
+/// dropped together with its pending retry.
 #[test]
 fn a_dead_letter_that_is_forgotten_with_the_last_member_is_noticed() {
     found_by("ShareRetriesWhenLeft", &ClusterPlan { shares: true, ..plan(Profile::None, 2) }, &["O49"]);
 }
 
-/// One thread never overtakes itself, so it takes an assertion.
+/// The bug: committed metadata is queued after the controller unlocks. A single-threaded simulation cannot
+/// reorder the commits, so only an assertion detects it.
 #[test]
 fn commits_that_are_queued_after_the_unlock_are_noticed() {
     found_by("CommitsQueuedUnderLock", &plan(Profile::None, 1), &["panic"]);
 }
 
-/// O23: a new coordinator waits for `group.share.max.session.timeout.ms`, not for that setting's default.
+/// O23: a new coordinator waits for the configured `group.share.max.session.timeout.ms` before it removes a
+/// dead member, not for that setting's default.
 #[test]
 fn a_member_that_died_with_its_coordinator_is_removed_in_time() {
     let faults = (1..=3).map(|node| PlannedFault { at_ms: 1900, fault: Fault::Kill { node } }).collect();
@@ -207,7 +222,7 @@ fn a_member_that_died_with_its_coordinator_is_removed_in_time() {
     assert_eq!(outcome.complaint, None, "{}", outcome.report());
 }
 
-/// ST-09 (KAFKA-8351).
+/// ST-09 (KAFKA-8351): compaction removes a transaction marker while records of its transaction remain.
 #[test]
 fn a_marker_that_is_cleaned_before_its_records_is_noticed() {
     found_by(
@@ -217,13 +232,13 @@ fn a_marker_that_is_cleaned_before_its_records_is_noticed() {
     );
 }
 
-/// ST-10.
+/// ST-10: compaction must retain every batch that a producer may still resend, not only its newest batch.
 #[test]
 fn a_cleaner_that_keeps_only_a_producers_newest_batch_is_noticed() {
     found_by("RetainedBatchesStay", &ClusterPlan { keeps: true, ..plan(Profile::None, 4) }, &["O15"]);
 }
 
-/// The follower's check of retention comes before its leader's.
+/// The bug: a follower applies retention on its own, before its leader does.
 #[test]
 fn a_follower_that_deletes_what_its_leader_has_is_noticed() {
     found_by("RetentionOnLeader", &plan(Profile::None, 2), &["O13"]);
@@ -241,13 +256,13 @@ fn a_deleted_key_that_returns_with_a_replica_is_noticed() {
     found_by("TombstoneWaitsForAll", &base, &["O36"]);
 }
 
-/// OF-05 (KAFKA-13636).
+/// OF-05 (KAFKA-13636): the committed offsets of a group with members expire while the group rebalances.
 #[test]
 fn an_offset_that_expires_in_a_rebalance_is_noticed() {
     found_by("OffsetExpiryStable", &plan(Profile::None, 1), &["O20"]);
 }
 
-/// OF-06 (KAFKA-19154).
+/// OF-06 (KAFKA-19154): a committed offset of a deleted topic is returned for a new topic with the same name.
 #[test]
 fn an_offset_that_outlives_its_topic_is_noticed() {
     found_by("OffsetTopicId", &plan(Profile::None, 3), &["O20"]);
@@ -277,7 +292,8 @@ fn an_unclean_election_that_nobody_counts_is_noticed() {
     found_by("UncleanElectionCounted", &struck_by(Disaster::LostLeader), &["O62"]);
 }
 
-/// It takes transactions, a deletion of records and a restart on one topic.
+/// The bug: a log forgets its aborted transactions. It needs transactions, a DeleteRecords request and a
+/// restart on the same topic.
 #[test]
 fn aborted_records_that_return_after_a_deletion_and_a_restart_are_noticed() {
     let base = ClusterPlan { mixes: true, nodes: Some(1), durable: Some(true), ..plan(Profile::None, 5) };
@@ -288,7 +304,7 @@ fn with_tools() -> ClusterPlan {
     ClusterPlan { has_tools: true, has_acls: true, nodes: Some(1), ..plan(Profile::None, 4) }
 }
 
-/// The replicas still have the settings of the start.
+/// The bug: after a broker default has changed, open replicas still use the settings that they started with.
 #[test]
 fn replicas_that_miss_a_new_default_are_noticed() {
     found_by("ReplicasFollowDefaults", &with_tools(), &["O46"]);
@@ -318,7 +334,8 @@ fn a_right_that_passes_to_another_kind_of_thing_with_the_name_is_noticed() {
     found_by("DecisionForOneKind", &with_edge_cases(), &["O51"]);
 }
 
-/// The first tool appends a word that the default has, so it is left out.
+/// The bug: a repeated APPEND adds a list value twice. The regular admin tool is disabled, because it appends a
+/// value that the default already contains.
 #[test]
 fn a_second_execution_that_appends_again_is_noticed() {
     found_by("WordAppendedOnce", &ClusterPlan { has_tools: false, ..with_edge_cases() }, &["O63"]);
@@ -329,12 +346,14 @@ fn a_producer_id_that_two_blocks_have_is_noticed() {
     found_by("ProducerIdBlocksApart", &with_edge_cases(), &["O63"]);
 }
 
-/// With the default sizes, a load takes one step, and no read has enough aborted transactions.
+/// These bugs need small step sizes. With the default sizes, a coordinator loads its log in one step, and no
+/// read has enough aborted transactions.
 #[test]
 fn a_mistake_behind_the_first_step_is_noticed() {
     let base = ClusterPlan { has_small_steps: true, transacts: true, ..plan(Profile::FastElections, 4) };
     found_by("LoadTakesEveryStep", &base, &["O20", "O24"]);
-    // Without faults, more transactions end. O27 reports an aborted record whose producer never asked for a commit.
+    // More transactions end without faults. O27 reports an aborted record whose producer never requested a
+    // commit.
     let calm = ClusterPlan {
         profile: Profile::None,
         trouble_ms: Some(12_000),
@@ -344,7 +363,8 @@ fn a_mistake_behind_the_first_step_is_noticed() {
     found_by("ReadEndsWithAbortedList", &calm, &["O26", "O27"]);
 }
 
-/// The direct driver has the same oracle, but gives the machine its lock duration without any setting.
+/// The bug: a share partition ignores the configured lock duration. The direct driver has the same oracle, but
+/// passes the duration to the machine without going through a setting.
 #[test]
 fn a_lock_that_is_shorter_than_its_setting_is_noticed() {
     let base = ClusterPlan { has_stragglers: true, nodes: Some(1), ..plan(Profile::None, 0) };
@@ -361,13 +381,14 @@ fn a_dead_producer_that_is_never_forgotten_is_noticed() {
     );
 }
 
-/// Whole nodes check a new version on a worker, and pass calls on to the leader.
+/// The bug: two schema versions are validated against the same predecessor. Full nodes validate a new version
+/// on a worker and forward calls to the leader.
 #[test]
 fn two_versions_that_were_checked_against_the_same_predecessor_are_noticed() {
     found_by("SchemaPlanCurrent", &ClusterPlan { has_schemas: true, ..plan(Profile::None, 8) }, &["O69"]);
 }
 
-/// Without this, the oracles of schemas would say nothing about compaction.
+/// Checks that some run compacts the schema topic. Otherwise the schema oracles would not cover compaction.
 #[test]
 fn the_topic_of_schemas_is_compacted_while_leaders_change() {
     let is_compacted = |seed| {
@@ -382,14 +403,16 @@ fn with_store(profile: Profile, seconds: u64) -> ClusterPlan {
     ClusterPlan { has_store: true, ..plan(profile, seconds) }
 }
 
-/// While the store is away, the cleaner removes a tombstone whose key the backup still has.
+/// The bug: while the store is unavailable, the cleaner removes a tombstone whose key is still in the backup,
+/// and the upload then resumes instead of starting over.
 #[test]
 fn a_backup_that_goes_on_behind_the_cleaner_is_noticed() {
     let base = ClusterPlan { keeps: true, ages: true, nodes: Some(1), ..with_store(Profile::None, 6) };
     found_by("CleanedLogUploadedAnew", &base, &["O75"]);
 }
 
-/// Without this, the oracles of the store could pass on runs that never use it.
+/// Checks that the runs upload, delete locally, read and search cold records, start over, collect garbage and
+/// restore. Otherwise the store's oracles could pass without ever being exercised.
 #[test]
 fn runs_with_a_store_upload_delete_read_start_over_sweep_and_restore() {
     let mut totals = Totals::default();

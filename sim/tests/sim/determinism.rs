@@ -1,11 +1,12 @@
-//! O42: a run is a function of its seed. The same seed gives the same trace twice in one process, and in another one.
+//! O42: a run is a function of its seed. The same seed produces the same trace twice in one process, and again
+//! in another process.
 #![cfg(madsim)]
 
 use highwater_sim::whole::cluster::{self, ClusterPlan};
 use highwater_sim::whole::run::{Plan, run};
 use std::process::Command;
 
-/// Of runs of one node, and of runs of several.
+/// The seeds of the single-node runs. `CLUSTER_SEEDS` has those of the multi-node runs.
 const SEEDS: [u64; 4] = [2, 3, 5, 7];
 const CLUSTER_SEEDS: [u64; 3] = [1, 2, 3];
 const ASK: &str = "HIGHWATER_HASH_OF";
@@ -16,7 +17,8 @@ fn hashes() -> String {
     alone.chain(several).map(|(seed, hash)| format!("{seed}={hash:016x}")).collect::<Vec<_>>().join(" ")
 }
 
-/// In the child process this prints; in an ordinary run it has nothing to say.
+/// Prints the trace hashes when it runs as the child process of the determinism test. Does nothing in an
+/// ordinary test run.
 #[test]
 fn child_prints_its_hashes() {
     if std::env::var_os(ASK).is_some() {
@@ -30,13 +32,13 @@ fn a_seed_gives_one_trace_in_every_process() {
     let mut distinct: Vec<_> = first.split(['=', ' ']).skip(1).step_by(2).collect();
     distinct.sort_unstable();
     distinct.dedup();
-    assert_eq!(distinct.len(), SEEDS.len() + CLUSTER_SEEDS.len(), "other seeds are other runs: {first}");
+    assert_eq!(distinct.len(), SEEDS.len() + CLUSTER_SEEDS.len(), "different seeds must give different runs: {first}");
     assert_eq!(first, hashes(), "twice in this process");
-    let child = Command::new(std::env::current_exe().expect("this test is a file"))
+    let child = Command::new(std::env::current_exe().expect("the test binary has a path"))
         .args(["--exact", "determinism::child_prints_its_hashes", "--nocapture", "--test-threads=1"])
         .env(ASK, "1")
         .output()
-        .expect("this test starts again");
+        .expect("the child process starts");
     let stdout = String::from_utf8_lossy(&child.stdout);
     let line = stdout.lines().find_map(|line| line.split_once("hashes: ").map(|(_, hashes)| hashes));
     assert_eq!(line, Some(first.as_str()), "in another process\n{stdout}");

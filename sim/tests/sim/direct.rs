@@ -1,6 +1,7 @@
-//! The direct driver: a seed is one run in every process, sound seeds are sound, exit codes mean what they say.
+//! Tests of the direct driver: a seed gives the same run in every process, runs with all guards enabled pass,
+//! and the exit codes are correct.
 //!
-//! Only the optimised build of `cargo sim` runs these: they take minutes in the other.
+//! Only the optimised build of `cargo sim` runs these tests, because they take minutes in an unoptimised build.
 #![cfg(madsim)]
 
 use highwater_sim::direct::{
@@ -11,7 +12,8 @@ use highwater_sim::shared::tier::{Outage, StoreFaults};
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// How many seeds may stand in for the one that a scenario names.
+/// The number of consecutive seeds, starting at a scenario's own seed, that may be tried until the scenario's
+/// cluster changes take place.
 const SEEDS_MAX: u64 = 20;
 
 fn of_seed(scenario: &Scenario, seed: u64) -> RunResult {
@@ -50,7 +52,7 @@ fn a_seed_gives_one_trace_in_every_process() {
     let here: Vec<_> =
         (3..6).map(|seed| format!("{:016x}", of_seed(&Scenario::swept(), seed).trace_hash)).collect();
     assert_eq!(first, here, "and in this one");
-    assert!(first[0] != first[1] && first[1] != first[2], "other seeds are other runs: {first:?}");
+    assert!(first[0] != first[1] && first[1] != first[2], "different seeds must give different runs: {first:?}");
 }
 
 #[test]
@@ -85,10 +87,11 @@ fn runs_with_a_store_are_sound_and_use_all_of_it() {
     assert!(counts.all(|count| count.as_u64() > Some(5)), "{sum:?}");
 }
 
-/// O76. The clocks are simulated, so a request that waited for the store would show in the counts.
+/// O76: a hanging object store must not slow producers or readers of new records. Time is simulated, so a
+/// request that waited for the store would lower the counts.
 #[test]
 fn a_store_that_hangs_holds_up_no_producer_and_no_reader_of_new_records() {
-    // Members of a group read at the end of the log, and consumers without one go back.
+    // Group members read at the end of the log. Consumers without a group seek backwards, so they are disabled.
     let workload = Workload { consumers: 0, churn_permille: 0, ..Workload::default() };
     let with = |faults| Scenario {
         store: Some(StoreFaults::default()),
@@ -116,8 +119,8 @@ fn a_store_that_hangs_holds_up_no_producer_and_no_reader_of_new_records() {
     }
 }
 
-/// Point by point interleavings of messages, time-outs, crashes and lost flushes over five voters and one partition of
-/// three replicas, with every oracle looking after each step.
+/// Runs fine-grained interleavings of messages, timeouts, crashes and lost flushes over five voters and one
+/// partition with three replicas. Every oracle checks the state after each step.
 #[test]
 fn five_voters_and_three_replicas_hold_for_a_million_steps() {
     const STEPS: u64 = 1_000_000;
@@ -156,12 +159,12 @@ fn every_scenario_of_the_direct_tier_holds() {
             continue;
         }
         count += 1;
-        scenario.removed = None; // `bank.rs` removes it
+        scenario.removed = None; // `bank.rs` runs it with the guard disabled.
         let is_reshaped = !scenario.reshape.is_empty() || scenario.clients().partitions_permille > 0;
         let least = match scenario.reshape[..] {
-            // One lost vote is taken away and given anew.
+            // One lost voter is removed and added again.
             [Reshape::LostVoters] => 2,
-            // A run that was cut from the mixed workload adds a partition only now and then.
+            // A scenario derived from the mixed workload adds a partition only occasionally.
             [] if scenario.clients().partitions_permille
                 <= Scenario::mixed().clients().partitions_permille =>
             {
@@ -169,7 +172,8 @@ fn every_scenario_of_the_direct_tier_holds() {
             }
             _ => 3,
         };
-        // A change of the shell shifts what a seed does: the next one may show what this one does not any more.
+        // A change to the shell alters what a seed does, so a later seed may exercise what this one no longer
+        // does.
         let has_changed = (scenario.seed..scenario.seed + SEEDS_MAX).any(|seed| {
             let outcome = of_seed(&scenario, seed);
             assert_eq!(outcome.verdict, Verdict::Ok, "{}: {:?}", file.display(), outcome.violation);
@@ -177,5 +181,5 @@ fn every_scenario_of_the_direct_tier_holds() {
         });
         assert!(has_changed, "{}: nothing changed", file.display());
     }
-    assert!(count > 5, "the scenarios are where they should be");
+    assert!(count > 5, "too few scenario files were found");
 }

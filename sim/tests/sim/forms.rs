@@ -1,4 +1,5 @@
-//! The table of what no simulated client sends, in `forms.md`. `UPDATE_DOCS=1` writes it anew.
+//! Checks the table in `forms.md`, which lists the request versions and fields that no simulated client sends.
+//! `UPDATE_DOCS=1` regenerates it.
 #![cfg(madsim)]
 
 use highwater_sim::direct::Profile;
@@ -11,13 +12,15 @@ const HEAD: &str = "| request | never sent | why not |\n| --- | --- | --- |\n";
 
 const NO_REASON: &str = "? |";
 
-/// The sweep ends as soon as all was sent that the table does not list.
+/// The maximum number of seeds. The sweep ends earlier once every request form that the table does not list has
+/// been sent.
 const SEEDS_MAX: u64 = 150;
 
-/// The sweep for a new table ends after so many seeds without a new form.
+/// When the table is regenerated, the sweep ends after this many seeds that send no new request form.
 const SEEDS_WITHOUT_NEWS: usize = 8;
 
-/// The table for a census. Reasons stay as the old table has them, but only for rows to which nothing was added.
+/// Renders the table of the request forms that were never sent. A row keeps its reason from the `old` table,
+/// unless the row has gained a form.
 fn table(census: &Census, old: &str) -> String {
     let row = |(key, forms): (_, Vec<String>)| {
         let name = format!("| {key} | ");

@@ -1,4 +1,4 @@
-//! A disk without room: what still gets in, and how it is freed.
+//! Tests of a full disk: which writes still succeed, and how space is freed.
 
 use highwater_broker::storage::disk::{Disk, OpenMode, SPARE_ROOM_FILE, Submitted, read_all, replace_file};
 use highwater_broker::storage::log::{DataDir, DataDirConfig, Log, LogConfig, LogContext};
@@ -37,7 +37,7 @@ fn open(dir: &DataDir, topic: &str, id: u8, config: &LogConfig) -> Log {
     dir.open_log(topic, tp(id), config.clone(), NOW).expect("the log opens").0
 }
 
-/// Appends a record; whether it got in.
+/// Appends one record with a value of `bytes` bytes. Returns whether the append succeeded.
 fn append(log: &mut Log, bytes: usize) -> bool {
     let mut builder = Builder::new(Codec::None);
     builder.push(NOW, Some(b"key"), Some(&vec![b'x'; bytes]), &[]);
@@ -48,7 +48,7 @@ fn append(log: &mut Log, bytes: usize) -> bool {
     }
 }
 
-/// Somebody else takes all room that there is.
+/// Limits the disk's capacity to its current usage, as if another process had consumed all free space.
 fn fill(disk: &SimDisk) {
     disk.inject(DiskFaults { capacity_bytes: Some(disk.used_bytes()), ..DiskFaults::default() });
 }
@@ -67,13 +67,13 @@ fn a_small_file_is_replaced_on_a_full_disk_and_whole_whenever_the_power_goes() {
         disk.freeze_after(seed % 25);
         let mut written = 4;
         while !disk.is_frozen() {
-            // Of the same length: nobody promises room to grow.
-            replace_file(&disk, path, &content(3 + 7 * (written - 3))).expect("the room is its own");
+            // Keep the same length, because no space is reserved for the file to grow.
+            replace_file(&disk, path, &content(3 + 7 * (written - 3))).expect("the file has reserved space");
             written += 1;
         }
-        let found = read_all(&disk.power_cut(), path, 1000).expect("it is there");
+        let found = read_all(&disk.power_cut(), path, 1000).expect("the file exists");
         let versions: Vec<u8> = (0..written - 3).map(|n| 3 + 7 * n).collect();
-        let (last, earlier) = versions.split_last().expect("there is one");
+        let (last, earlier) = versions.split_last().expect("at least one version was written");
         old += usize::from(earlier.last().is_some_and(|n| found == content(*n)));
         new += usize::from(found == content(*last));
         assert!(
@@ -95,17 +95,17 @@ fn records_on_their_way_get_in_and_the_metadata_go_on() {
     assert!(append(&mut metadata, 100) && append(&mut words, 100));
     assert!(dir.spare_room().has_room());
     fill(&disk);
-    assert!(append(&mut words, bytes), "it takes the room that is kept for it");
-    assert!(!dir.spare_room().has_room(), "who asks now is refused");
+    assert!(append(&mut words, bytes), "the append uses the reserved space");
+    assert!(!dir.spare_room().has_room(), "new writes are rejected now");
     fill(&disk);
-    assert!(!append(&mut words, bytes), "whoever does not ask");
+    assert!(!append(&mut words, bytes), "an append that skips the check fails");
     for n in 0..records {
         assert!(append(&mut metadata, 100), "record {n}");
     }
-    dir.recovery_points().write().expect("its room is its own");
+    dir.recovery_points().write().expect("the file has reserved space");
 
     dir.spare_room().restore();
-    assert!(!dir.spare_room().has_room(), "there is none");
+    assert!(!dir.spare_room().has_room(), "the disk is still full");
     disk.inject(DiskFaults::default());
     dir.spare_room().restore();
     assert!(dir.spare_room().has_room());
@@ -123,21 +123,22 @@ fn a_node_starts_with_no_byte_left_on_what_an_older_release_had_reserved() {
     }
     let end = words.end();
     drop((words, dir));
-    // Nothing that this release keeps for itself.
+    // Remove the files with which this release reserves space, as if an older release had written the
+    // directory.
     for file in [SPARE_ROOM_FILE, "recovery-points.new"] {
-        disk.remove(&Path::new("/data").join(file)).expect("it is there");
+        disk.remove(&Path::new("/data").join(file)).expect("the file exists");
     }
     let disk = disk.kill();
     fill(&disk);
     let dir = open_dir(&disk);
     assert_eq!(open(&dir, "words", 2, &LogConfig::default()).end(), end);
 
-    // So do logs that were deleted and not yet removed.
+    // Logs that were deleted but not yet removed also free enough space to start.
     let mut words = open(&dir, "words", 2, &LogConfig::default());
     dir.delete_log(&mut words).expect("nothing fails");
     drop((words, dir));
     for file in [SPARE_ROOM_FILE, "recovery-points.new"] {
-        // It may not have been made again.
+        // The file may not have been recreated.
         let _ = disk.remove(&Path::new("/data").join(file));
     }
     let disk = disk.kill();

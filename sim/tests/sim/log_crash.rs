@@ -1,8 +1,9 @@
-//! The partition log on a disk that loses what was not synced, crashed between any two disk operations.
+//! Tests of the partition log on a disk that loses unsynced data, with crashes between any two disk operations.
 //!
-//! O40: after a crash the log is a prefix of what was written and covers everything flushed; no half batch, no
-//! invention. O41: rot below the recovery point is reported and nothing is cut. O36: of each key the newest
-//! record below the end is there, at its offset.
+//! - O40: after a crash the log is a prefix of what was written and includes everything that was flushed. It
+//!   contains no partial batch and no invented record.
+//! - O41: bit rot below the recovery point is reported, and nothing is truncated.
+//! - O36: the newest record of each key below the log end is present at its offset.
 
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, Submitted};
@@ -21,20 +22,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const TP: TopicPartition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
-/// Another topic of the same name.
+/// A partition of a later topic with the same name as `TP`'s topic, but a different id.
 const SUCCESSOR: TopicPartition = TopicPartition { topic_id: TopicId([8; 16]), partition: PartitionIndex(0) };
 const NOW: Timestamp = Timestamp(1_000_000);
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A batch of so many records with values of so many bytes.
+    /// Appends a batch. The fields are the number of records and the size of each value in bytes.
     Append(u8, u16),
     Roll,
     Flush,
     Checkpoint,
-    /// Cut off the last so many offsets; an epoch begins, as always after a truncation.
+    /// Truncates this many offsets from the end. A new leader epoch starts, as always after a truncation.
     Truncate(u8),
-    /// Move the log start up by so many offsets.
+    /// Advances the log start offset by this many offsets.
     AdvanceStart(u8),
     Clean,
 }
@@ -51,7 +52,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// One life of a node: what it does, after how many disk operations it dies, and whether power goes with it.
+/// One run of a node: the operations that it performs, the number of disk operations after which it crashes,
+/// and whether the crash is a power loss.
 #[derive(Clone, Debug)]
 struct Life {
     steps: Vec<Step>,
@@ -64,21 +66,22 @@ fn life() -> impl Strategy<Value = Life> {
         .prop_map(|(steps, dies_after, is_power_cut)| Life { steps, dies_after, is_power_cut })
 }
 
-/// What the log held at some moment: offset to key and value.
+/// The records of a log at one moment, as a map from offset to key and value.
 type Contents = SortedMap<i64, (Vec<u8>, Vec<u8>)>;
 
-/// What the log may turn out to be after a crash.
+/// The expected state of the log, which defines the outcomes that are acceptable after a crash.
 #[derive(Clone, Debug, Default)]
 struct Model {
     now: Contents,
-    /// What was there before a step that a kill cut short: a power cut may bring it back until there was a flush.
+    /// The contents before an operation that a kill interrupted. A power loss may bring them back until the
+    /// next flush.
     revivable: Option<Contents>,
     end: i64,
     log_start: i64,
-    /// The log start that the device knows.
+    /// The log start offset that has been persisted to disk.
     log_start_kept: i64,
     flushed: i64,
-    /// The end of the log at its last cleaning.
+    /// The log end offset at the time of the last compaction.
     cleaned: i64,
     epoch: i32,
     written: u32,
@@ -146,7 +149,7 @@ impl Model {
         Ok(())
     }
 
-    /// Carries out a step on the log and notes what may be found from now on.
+    /// Applies an operation to the log and updates the model accordingly.
     fn step(&mut self, node: &mut Node, disk: &SimDisk, step: &Step) -> Result<(), LogError> {
         let log = &mut node.log;
         match step {
@@ -167,7 +170,8 @@ impl Model {
                 self.start_kept(log, disk);
             }
             Step::Truncate(n) => {
-                // The cleaner stays below the high watermark, and no replica truncates below that.
+                // The cleaner stays below the high watermark, and no replica truncates below the high
+                // watermark.
                 let to = (self.end - i64::from(*n)).max(self.log_start).max(self.cleaned);
                 self.flushed = self.flushed.min(to);
                 let end = log.truncate_to(Offset(to), NOW)?.0;
@@ -214,7 +218,8 @@ impl Model {
         Ok(())
     }
 
-    /// Whether the log found is one that this life may have left; what was found becomes the truth.
+    /// Checks that the recovered `log` is an acceptable outcome of the crash, and then adopts its state as the
+    /// model. `before_step` is the model before the operation that the crash may have interrupted.
     fn check(&mut self, log: &Log, crossing: &Model, is_power_cut: bool) -> Result<(), TestCaseError> {
         let found = contents(log);
         let end = log.end().0;
@@ -229,7 +234,7 @@ impl Model {
         prop_assert!(start >= kept.min(end), "the log start {start} went back below {kept}");
         prop_assert!(
             start <= self.log_start.max(crossing.log_start),
-            "the log start {start} was never so high"
+            "the log start {start} is higher than it ever was"
         );
         let mut candidates = vec![&self.now, &crossing.now];
         candidates.extend(self.revivable.iter().filter(|_| is_power_cut));
@@ -250,14 +255,15 @@ impl Model {
         self.log_start_kept = kept.min(start);
         self.flushed = log.flushed_through().0;
         self.cleaned = self.cleaned.min(end);
-        // As after every election.
+        // Start a new leader epoch, as every election does.
         self.epoch = self.epoch.max(crossing.epoch) + 1;
         self.written = self.written.max(crossing.written);
         Ok(())
     }
 }
 
-/// Whether `found` is `candidate` from the log start up to `end`.
+/// Returns whether `actual` matches `candidate` from offset `start` up to `end`. In a compacted log, only the
+/// newest record of each key is required.
 fn is_prefix(found: &Contents, candidate: &Contents, start: i64, end: i64, is_compacted: bool) -> bool {
     let wanted: Contents = candidate.range(start..end.max(start)).map(|(o, r)| (*o, r.clone())).collect();
     let found_above: Contents = found.range(start..).map(|(o, r)| (*o, r.clone())).collect();
@@ -272,7 +278,7 @@ fn is_prefix(found: &Contents, candidate: &Contents, start: i64, end: i64, is_co
     is_subset && newest.values().all(|offset| found_above.contains_key(offset))
 }
 
-/// Every record that is left, by the bytes of its batch, which must be whole.
+/// Reads all records of the log. Panics if a batch is incomplete or has a bad checksum.
 fn contents(log: &Log) -> Contents {
     let mut found = Contents::new();
     let plan =
@@ -282,11 +288,11 @@ fn contents(log: &Log) -> Contents {
         region.read_into(&mut piece).expect("what the log holds is readable");
         let mut bytes = Bytes::from(piece);
         while !bytes.is_empty() {
-            let batch = records(&bytes).expect("only whole batches are left");
+            let batch = records(&bytes).expect("only complete batches remain");
             let size = batch.batch().size_bytes();
             assert!(crc_holds(&bytes[..size]), "a batch with a bad checksum is served");
             for record in batch {
-                let record = record.expect("a whole batch parses");
+                let record = record.expect("a complete batch parses");
                 let key = record.key.expect("all have keys").to_vec();
                 let value = record.value.expect("all have values").to_vec();
                 assert!(found.insert(record.offset.0, (key, value)).is_none(), "an offset occurs twice");
@@ -297,7 +303,7 @@ fn contents(log: &Log) -> Contents {
     found
 }
 
-/// The index answers as a scan of all headers would.
+/// Checks that an index lookup of every offset finds the same batch as a scan of all headers.
 fn check_index(log: &Log) -> Result<(), TestCaseError> {
     let batches: Vec<_> =
         log.batches_from(Offset(0)).map(|b| b.expect("headers are readable").header).collect();
@@ -315,7 +321,7 @@ fn live_and_crash(seed: u64, lives: &[Life], is_compacted: bool) -> Result<(), T
     for life in lives {
         disk.freeze_after(life.dies_after);
         let mut before = model.clone();
-        // The crash may fall into the start itself.
+        // The crash may occur during startup itself.
         if let Ok(mut node) = start(&disk, config(is_compacted)) {
             if !disk.is_frozen() {
                 model.check(&node.log, &before, false)?;
@@ -379,21 +385,22 @@ proptest! {
         let disk = if is_power_cut { disk.power_cut() } else { disk.kill() };
         let path = Path::new("/data/t-0/00000000000000000000.log");
         let index_path = Path::new("/data/t-0/00000000000000000000.index");
-        // Without its index the whole segment has to be read again, below the recovery point.
+        // Without its index, recovery must rescan the entire segment, even below the recovery point.
         let _ = disk.remove(index_path);
-        disk.flip_bit(path, at.index(len as usize) as u64, bit).expect("the segment is there");
+        disk.flip_bit(path, at.index(len as usize) as u64, bit).expect("the segment exists");
         match start(&disk, one_segment) {
             Err(error) => prop_assert!(error.contains("is corrupt at byte"), "{}", error),
-            // A batch's length, offset or epoch may rot into another that continues the log: the CRC covers
-            // neither, so these bits are the index's to guard.
-            Ok(node) => prop_assert!(node.log.end().0 >= model.end, "records were cut"),
+            // The CRC does not cover a batch's length, offset or epoch, so a flipped bit there may yield a log
+            // that looks valid. Only the index protects these bits.
+            Ok(node) => prop_assert!(node.log.end().0 >= model.end, "records were truncated"),
         }
         prop_assert_eq!(disk.open(path, highwater_broker::storage::disk::OpenMode::Read).and_then(|f| f.len()).ok(), Some(len));
     }
 }
 
-/// A kill in the middle of a truncation left the page cache cut and the device not; the power cut at the next start
-/// brought the tail back. Nobody was told of the truncation, and whoever follows compares epochs and cuts again.
+/// A kill during a truncation leaves the file truncated in the page cache but not on disk, and a power loss at
+/// the next start brings the tail back. This is safe: the truncation was never reported, and a follower
+/// compares epochs and truncates again.
 #[test]
 fn a_truncation_that_a_kill_cut_short_may_be_undone_by_a_power_cut() {
     use Step::*;
@@ -445,7 +452,7 @@ fn a_full_disk_takes_the_log_offline_and_loses_nothing_acknowledged() {
     assert!(matches!(model.append(&mut node.log, 1, 1), Err(LogError::Poisoned { .. })));
     let disk = disk.kill();
     disk.inject(DiskFaults::default());
-    let node = start(&disk, config(false)).expect("the half batch is cut");
+    let node = start(&disk, config(false)).expect("the partial batch is truncated");
     assert_eq!(contents(&node.log), model.now);
 }
 
@@ -465,8 +472,8 @@ fn what_a_failed_sync_covered_is_never_called_flushed() {
         let before = model.clone();
         let disk = disk.power_cut();
         disk.inject(DiskFaults::default());
-        let node = start(&disk, config(false)).expect("an unclean end is no corruption");
-        model.check(&node.log, &before, true).expect("everything flushed is there");
+        let node = start(&disk, config(false)).expect("an unclean shutdown is not corruption");
+        model.check(&node.log, &before, true).expect("everything flushed is present");
     }
 }
 
@@ -481,11 +488,11 @@ fn a_log_that_could_not_be_emptied_can_still_be_looked_at() {
             model.step(&mut node, &disk, &step).expect("nothing fails");
         }
         disk.inject(DiskFaults { sync_error_permille: 300, ..DiskFaults::default() });
-        // A follower starts over behind its end, or below its start.
+        // A follower resets its log to an offset after its end, or below its start.
         let reset = node.log.reset_to(Offset(if seed % 2 == 0 { 40 } else { 0 }), NOW);
         failed += usize::from(reset.is_err());
         assert_eq!(reset.is_err(), node.log.poisoned().is_some());
-        // Whoever describes the node's logs asks this of all of them.
+        // Describing the node's logs calls these methods on every log, including failed ones.
         assert_eq!(node.log.settled_end(), node.log.end());
         assert!(node.log.segments().len() >= 1 && !node.log.is_dirty(FlushScope::All));
         let _ = node.log.read(node.log.log_start(), 1000, node.log.end(), true);
@@ -495,7 +502,7 @@ fn a_log_that_could_not_be_emptied_can_still_be_looked_at() {
 
 #[test]
 fn an_index_entry_from_before_a_truncation_does_not_lead_recovery_astray() {
-    // The log grows again to exactly the size that an entry saved before the cut speaks of.
+    // The log grows back to exactly the file position of an index entry that was saved before the truncation.
     let steps = [
         Step::Append(1, 1),
         Step::Append(1, 400),
@@ -522,7 +529,7 @@ fn an_index_entry_from_before_a_truncation_does_not_lead_recovery_astray() {
     assert_eq!(contents(&node.log), model.now);
 }
 
-/// A topic was deleted and another of its name made, and then the power went.
+/// Deletes a topic, creates another with the same name, and returns the disk after a power loss.
 fn name_reused_before_a_power_cut(seed: u64, dirs_keep_names: bool) -> SimDisk {
     let disk = SimDisk::new(seed);
     let mut node = start(&disk, config(false)).expect("a fresh disk");
@@ -537,8 +544,9 @@ fn name_reused_before_a_power_cut(seed: u64, dirs_keep_names: bool) -> SimDisk {
 
 #[test]
 fn a_directory_that_got_its_name_back_gives_its_records_to_nobody() {
-    // The power cut took the renaming of the old directory and its identity, and left its records: without an identity
-    // they are nobody's (ST-07, PR-15). Where the directory was emptied instead, it took some of the removals.
+    // The power loss may undo the rename of the old directory and lose its topic id, but keep its records.
+    // Records without a topic id belong to no topic (ST-07, PR-15). If the directory was emptied instead of
+    // renamed, the power loss may undo some removals.
     for dirs_keep_names in [false, true] {
         let (mut nameless, mut refused) = (0, 0);
         for seed in 0..400 {
@@ -551,7 +559,7 @@ fn a_directory_that_got_its_name_back_gives_its_records_to_nobody() {
             match dir.open_log("t", SUCCESSOR, config(false), NOW) {
                 Ok((log, _)) => {
                     nameless += usize::from(left.iter().any(has_records));
-                    assert_eq!(log.end(), Offset(0), "seed {seed}: the successor begins empty");
+                    assert_eq!(log.end(), Offset(0), "seed {seed}: the successor starts empty");
                 }
                 Err(error) => {
                     refused += 1;
@@ -587,10 +595,10 @@ fn a_damaged_log_that_is_set_aside_is_whole_in_one_place_whenever_the_power_goes
         assert!(found.contains(&2), "seed {seed}, renamed {}: {found:?}", !dirs_keep_names);
         places[0] += usize::from(found[0] == 2);
         places[1] += usize::from(found[1] == 2);
-        // Whatever is left under the old name, the partition can begin there.
+        // The partition can be reopened regardless of what remains under the old name.
         let dir = open_dir(&disk).expect("the directory's own files are durable");
         if found[1] == 2 {
-            dir.open_log("t", TP, config(false), NOW).expect("nobody counts on what is left");
+            dir.open_log("t", TP, config(false), NOW).expect("the leftover files do not prevent opening");
         }
     }
     assert!(places.iter().all(|count| *count > 50), "{places:?}");

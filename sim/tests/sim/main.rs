@@ -1,4 +1,5 @@
-//! The simulators, their oracles and the bug bank. Sweeps and scenarios have binaries of their own, to be replayed by name.
+//! Tests of the simulators, their oracles and the bug bank. Seed sweeps and scenarios have their own binaries,
+//! so that they can be replayed by name.
 
 mod bank;
 mod bank_cluster;

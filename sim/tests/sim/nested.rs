@@ -1,6 +1,7 @@
-//! `cargo test --workspace` runs the simulation, too: this test calls `cargo sim`, shows its output and counts what it ran.
+//! Makes `cargo test --workspace` run the simulation too: a test here calls `cargo sim`, shows its output and
+//! counts the tests that ran.
 //!
-//! The simulation needs `--cfg madsim` for the whole dependency tree, which stable Cargo offers only through
+//! The simulation needs `--cfg madsim` for the entire dependency tree. Stable Cargo supports that only through
 //! a configuration file and a second build in its own target directory.
 #![cfg(not(madsim))]
 
@@ -22,7 +23,7 @@ fn the_ordinary_build_runs_a_seed_and_has_no_switches() {
     let removed = run(["--removed", "FollowerKeepsTail"]);
     assert_eq!(removed.status.code(), Some(1));
     let told = String::from_utf8_lossy(&removed.stderr).into_owned();
-    assert!(told.contains(".cargo/sim.toml"), "it tells how to build one that has: {told}");
+    assert!(told.contains(".cargo/sim.toml"), "the error explains how to get a build that can disable guards: {told}");
 }
 
 #[test]
@@ -32,7 +33,7 @@ fn the_simulation_passes_and_is_not_empty() {
         "`cargo sim` was built without `--cfg madsim`: an exported RUSTFLAGS or CARGO_ENCODED_RUSTFLAGS \
          replaces the flags of .cargo/sim.toml; unset it"
     );
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim/ lies in the workspace");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim/ is in the workspace");
     let mut cargo = without_package_variables(Command::new(env!("CARGO")))
         .current_dir(root)
         .args(["sim", "--", "--test-threads=2"])
@@ -53,8 +54,9 @@ fn the_simulation_passes_and_is_not_empty() {
     assert!(ran > 0, "cargo sim ran no test: the simulation was compiled out\n{results}\n{progress}");
 }
 
-/// Cargo describes this package to its tests in the environment. The build script of `ring` watches the same variables: with them,
-/// all that a plain `cargo sim` has built on top of `ring` would be built again.
+/// Removes the environment variables with which Cargo describes this package to its tests. The build script of
+/// `ring` watches these variables, so leaving them set would rebuild everything that a plain `cargo sim` has
+/// built on top of `ring`.
 fn without_package_variables(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -65,20 +67,20 @@ fn without_package_variables(mut command: Command) -> Command {
     command
 }
 
-/// All that a process writes. Each line is shown at once: building and running the simulation takes minutes, and the test
-/// runner would keep what `eprintln!` writes until the end.
+/// Collects a child process's output and echoes each line to stderr immediately. Building and running the
+/// simulation takes minutes, and the test runner would capture `eprintln!` output until the end.
 fn shown(output: impl Read) -> String {
     let mut all = String::new();
     for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line) + "\n";
-        // Nobody may be there to read it.
+        // Ignore write errors, because stderr may be closed.
         let _ = stderr().write_all(line.as_bytes());
         all += &line;
     }
     all
 }
 
-/// The number of passed tests in one of libtest's closing lines.
+/// Parses the number of passed tests from a libtest summary line. Returns `None` for any other line.
 fn passed(line: &str) -> Option<u64> {
     let counts = line.strip_prefix("test result: ok. ")?;
     counts.split_once(" passed")?.0.parse().ok()

@@ -1,10 +1,11 @@
-//! The oracles notice: with a bug planted, the right one complains within a few seeds.
+//! Checks that the oracles of single-node runs detect bugs: with a guard disabled, the expected oracle reports
+//! a violation within a few seeds.
 #![cfg(madsim)]
 
 use highwater_core::guard::Guard;
 use highwater_sim::whole::run::{Plan, run};
 
-/// Runs seeds with a guard off until one of the expected oracles complains.
+/// Runs seeds with `guard` disabled until an oracle in `expect` reports a violation, and panics if none does.
 fn found_by(guard: Guard, durable: Option<bool>, expect: &[&str], seeds_max: u64) {
     let mut others = Vec::new();
     for seed in 0..seeds_max {
@@ -18,7 +19,7 @@ fn found_by(guard: Guard, durable: Option<bool>, expect: &[&str], seeds_max: u64
             None => {}
         }
     }
-    panic!("{}: none of {expect:?} complains in {seeds_max} seeds; others: {others:?}", guard.name());
+    panic!("{}: none of {expect:?} reports a violation in {seeds_max} seeds; others: {others:?}", guard.name());
 }
 
 #[test]
@@ -41,6 +42,6 @@ fn runs_exercise_the_guards() {
     let outcome = run(&Plan::of(1));
     let accepts = |guard| outcome.guards.get(&guard).map_or(0, |count| count.accepts);
     for guard in [Guard::ProducerSequenceIsNext, Guard::CoordinatorLoaded, Guard::FetchSessionEpoch] {
-        assert!(accepts(guard) > 0, "{} was never asked: {:?}", guard.name(), outcome.guards);
+        assert!(accepts(guard) > 0, "{} was never evaluated: {:?}", guard.name(), outcome.guards);
     }
 }

@@ -1,4 +1,5 @@
-//! The network between nodes in memory: it does what it is told to, link by link, and the same each time.
+//! Tests of the in-memory network between nodes: it applies the configured faults per link, and does so
+//! deterministically.
 #![cfg(madsim)]
 
 use highwater_broker::peers::{FrameHandler, LinkWatcher, Peers};
@@ -15,7 +16,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-/// A node that notes what it hears.
+/// A node that records the frames and link events that it receives.
 struct Node {
     id: BrokerId,
     peers: Arc<Peers>,
@@ -60,7 +61,7 @@ impl Node {
         self.peers.send(to.id, Class::Control, frame)
     }
 
-    /// What was heard since it was asked last, once all is quiet.
+    /// Waits for in-flight frames to arrive, then returns the events recorded since the previous call.
     async fn heard(&self) -> Vec<String> {
         sleep(Duration::from_millis(50)).await;
         std::mem::take(&mut *self.ear.0.lock().unwrap())
@@ -94,10 +95,10 @@ fn a_good_network_keeps_everything_in_order() {
             let (one, two) = pair(&net).await;
             let numbers: Vec<String> = (0..200).map(|number| format!("1: {number}")).collect();
             for number in 0..200 {
-                one.say(&two, &number.to_string()).expect("they know each other");
+                one.say(&two, &number.to_string()).expect("the nodes are connected");
             }
             assert_eq!(two.heard().await, numbers);
-            one.say(&one, "to myself").expect("it is there");
+            one.say(&one, "to myself").expect("a node can send to itself");
             assert_eq!(one.heard().await, ["1: to myself"]);
         })
     });
@@ -110,11 +111,11 @@ fn a_cut_is_one_way_and_silent() {
             let net = PeerNet::new(rng, Wire::default());
             let (one, two) = pair(&net).await;
             net.cut(one.id, two.id);
-            one.say(&two, "lost").expect("nobody can tell");
-            two.say(&one, "heard").expect("nobody can tell");
+            one.say(&two, "lost").expect("the sender cannot detect the partition");
+            two.say(&one, "heard").expect("the reverse direction works");
             assert_eq!((one.heard().await, two.heard().await), (vec!["2: heard".to_owned()], Vec::new()));
             net.heal();
-            one.say(&two, "heard").expect("all is well");
+            one.say(&two, "heard").expect("the link is healed");
             assert_eq!(two.heard().await, ["1: heard"]);
         })
     });
@@ -129,7 +130,7 @@ fn frames_are_lost_doubled_and_overtaken_as_often_as_was_asked_for() {
             let bad = Wire { lost_permille: 200, doubled_permille: 200, reorders: true, ..Wire::default() };
             net.set_wire(one.id, two.id, bad);
             for number in 0..1000 {
-                one.say(&two, &number.to_string()).expect("they know each other");
+                one.say(&two, &number.to_string()).expect("the nodes are connected");
             }
             two.heard().await
         })
@@ -140,7 +141,7 @@ fn frames_are_lost_doubled_and_overtaken_as_often_as_was_asked_for() {
     let doubled = heard.len() - different.len();
     assert!((120..200).contains(&doubled), "{doubled} of about 800 arrived twice");
     let sent_before: Vec<u32> = heard.iter().map(|text| text[3..].parse().expect("a number")).collect();
-    assert!(!sent_before.is_sorted(), "some were overtaken");
+    assert!(!sent_before.is_sorted(), "some frames were reordered");
     assert_eq!(heard, run(3, story), "and the same each time");
 }
 
@@ -150,18 +151,18 @@ fn the_dead_are_told_of_and_may_come_back() {
         Box::pin(async move {
             let net = PeerNet::new(rng, Wire::default());
             let (one, two) = pair(&net).await;
-            two.say(&one, "my last").expect("they know each other");
-            one.say(&two, "on its way").expect("they know each other");
+            two.say(&one, "my last").expect("the nodes are connected");
+            one.say(&two, "on its way").expect("the nodes are connected");
             net.crash(two.id);
             let heard = one.heard().await;
             assert_eq!(heard.len(), 3, "{heard:?}");
             assert!(heard.contains(&"2: my last".to_owned()) && heard.contains(&"2 Refused".to_owned()));
             assert_eq!(two.heard().await, [""; 0], "what was on its way is lost");
             assert_eq!(one.say(&two, "?"), Err(SendError::NotConnected));
-            assert_eq!(two.say(&one, "?"), Err(SendError::Stopped), "it is dead");
+            assert_eq!(two.say(&one, "?"), Err(SendError::Stopped), "the node has crashed");
             let two = Node::start(&net, 2, 2);
             assert_eq!(one.heard().await, ["2 Up"]);
-            one.say(&two, "welcome").expect("it is back");
+            one.say(&two, "welcome").expect("the node has restarted");
             assert_eq!(two.heard().await, ["1: welcome"]);
         })
     });
@@ -176,7 +177,7 @@ fn who_was_never_told_of_a_node_does_not_reach_it() {
             assert_eq!(one.say(&two, "?"), Err(SendError::UnknownPeer));
             two.knows(1);
             assert_eq!(one.heard().await, ["2 Up"]);
-            one.say(&two, "an answer").expect("it called");
+            one.say(&two, "an answer").expect("the peer has connected");
             assert!(two.heard().await.contains(&"1: an answer".to_owned()));
         })
     });

@@ -1,4 +1,5 @@
-//! The real connections between nodes on madsim's network: killed, cut off, let in again, and the same each time.
+//! Tests the production TCP connections between nodes on madsim's network. Nodes are killed, partitioned and
+//! paused; they must reconnect, and runs must be deterministic.
 #![cfg(madsim)]
 
 use highwater_client::TcpDial;
@@ -20,11 +21,12 @@ use tokio::time::sleep;
 const NODES: u8 = 3;
 const PORT: u16 = 9192;
 
-/// What a run saw, in the order seen.
+/// The frames and link events that the nodes of a run received, in order.
 #[derive(Default)]
 struct Trace {
     lines: Vec<String>,
-    /// The last number heard, by receiver, sender, its incarnation and class.
+    /// The last sequence number received, keyed by receiver, sender (including its incarnation) and traffic
+    /// class.
     last: SortedMap<(u8, PeerIdentity, Class), u64>,
     heard: SortedMap<(u8, BrokerId), u64>,
     links: SortedMap<(u8, BrokerId, String), u64>,
@@ -40,7 +42,7 @@ impl PeerHandler for Ear {
         let number = u64::from_be_bytes(frame.header[..].try_into().expect("eight bytes were sent"));
         let mut trace = self.trace.lock().unwrap();
         let last = trace.last.insert((self.node, *from, class), number);
-        assert!(last < Some(number), "{} heard {number} of {from:?} after {last:?}", self.node);
+        assert!(last < Some(number), "{} received {number} from {from:?} after {last:?}", self.node);
         *trace.heard.entry((self.node, from.id)).or_default() += 1;
         trace.lines.push(format!("{} {} {class} {number}", self.node, from.id));
     }
@@ -56,11 +58,11 @@ fn ip(node: u8) -> IpAddr {
     IpAddr::from([10, 0, 1, node])
 }
 
-/// Runs a node until it is killed: sends to all others, all the time.
+/// Runs a node that continuously sends numbered frames to all other nodes, until it is killed.
 async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<Trace>>) {
     let ear = Arc::new(Ear { node, trace });
     let address = SocketAddr::new(ip(node), PORT);
-    let listener = TcpListen::bind(address, SocketOptions::default()).await.expect("the one before is dead");
+    let listener = TcpListen::bind(address, SocketOptions::default()).await.expect("the previous incarnation has released the port");
     let identity =
         PeerIdentity { id: BrokerId(node.into()), incarnation: [incarnation; 16], directory_id: [node; 16] };
     let runtime = tokio::runtime::Handle::current();
@@ -83,7 +85,7 @@ async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<Trace>>) {
         for other in &others {
             let class = Class::ALL[number as usize % 2];
             let frame = Frame::new(FrameKind::Quorum, 0, number.to_be_bytes().to_vec());
-            // Whether it can be sent just now is what the run is about.
+            // Sends are expected to fail while a fault is active.
             let _ = peers.try_send(BrokerId((*other).into()), class, frame);
         }
         sleep(Duration::from_millis(5)).await;
@@ -116,7 +118,7 @@ async fn trouble(trace: Arc<Mutex<Trace>>) {
                 Handle::current().kill(id);
                 sleep(Duration::from_millis(rng.gen_range(0..1500))).await;
                 Handle::current().restart(id);
-                // A handle from before the restart spawns nothing.
+                // A handle from before the restart cannot spawn tasks.
                 machines[at].handle = Handle::current().get_node(id).expect("it was just restarted");
                 machines[at].incarnation += 1;
                 let machine = &machines[at];
@@ -135,7 +137,7 @@ async fn trouble(trace: Arc<Mutex<Trace>>) {
         }
         sleep(Duration::from_millis(rng.gen_range(0..1000))).await;
     }
-    // madsim holds what was sent over a cut link back for up to ten seconds after it heals.
+    // madsim delays data sent over a partitioned link by up to ten seconds after the link heals.
     sleep(Duration::from_secs(15)).await;
     let before = trace.lock().unwrap().heard.clone();
     sleep(Duration::from_secs(2)).await;
@@ -144,7 +146,7 @@ async fn trouble(trace: Arc<Mutex<Trace>>) {
         for from in (1..=NODES).filter(|from| *from != to) {
             let key = (to, BrokerId(from.into()));
             let heard = after[&key] - before[&key];
-            assert!(heard > 300, "node {to} heard {heard} frames of node {from} in two quiet seconds");
+            assert!(heard > 300, "node {to} received {heard} frames from node {from} in two seconds without faults");
         }
     }
     for machine in machines {
@@ -170,7 +172,7 @@ fn nodes_find_each_other_again_after_any_trouble() {
     for seed in 0..20 {
         resets += lines_of(seed).iter().filter(|line| line.ends_with("Reset")).count();
     }
-    assert!(resets > 20, "there was trouble");
+    assert!(resets > 20, "the faults must reset some connections");
 }
 
 #[test]

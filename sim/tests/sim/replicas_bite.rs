@@ -1,4 +1,5 @@
-//! The oracles over three replicas notice: with a guard of replication off, a run breaks the promise that it keeps.
+//! Checks that the oracles of the three-replica test model detect bugs: with a replication guard disabled, some
+//! run violates the invariant that the guard protects.
 #![cfg(madsim)]
 
 #[allow(dead_code, reason = "what is left over here core's own tests use")]
@@ -9,7 +10,8 @@ use highwater_core::guard::{Guard, run as guards};
 
 const STEPS: usize = 600;
 
-/// Runs seeds with a guard off until one of the expected oracles complains, and that seed again with the guard on.
+/// Runs seeds with `guard` disabled until one of `oracles` reports a violation, then reruns that seed with the
+/// guard enabled. Panics if no seed fails.
 fn found_by(guard: Guard, oracles: &[&str], seeds_max: u64) {
     let mut others = Vec::new();
     for seed in 0..seeds_max {
@@ -25,7 +27,7 @@ fn found_by(guard: Guard, oracles: &[&str], seeds_max: u64) {
         }
         others.push((seed, text.to_owned()));
     }
-    panic!("{}: none of {oracles:?} complains in {seeds_max} seeds; others: {others:?}", guard.name());
+    panic!("{}: none of {oracles:?} reports a violation in {seeds_max} seeds; others: {others:?}", guard.name());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A user's service inside the simulation, by `highwater-test`.
+//! Runs a user's sample service inside the simulation through `highwater-test`.
 #![cfg(madsim)]
 
 #[path = "../../../node/testing/samples/rust/checkout.rs"]

@@ -1,5 +1,6 @@
-//! One topic on which the features meet: transactions, plain records, a reader of committed records and a share group. The
-//! [steward](super::steward) deletes records in the middle of transactions, adds partitions, moves them and restarts their leaders.
+//! A workload that combines several features on one topic: transactions, non-transactional records, a
+//! `read_committed` consumer and a share group. The [topic operator](super::steward) deletes records in the
+//! middle of transactions, adds partitions, reassigns them and restarts their leaders.
 
 mod reader;
 mod writer;
@@ -17,35 +18,40 @@ use highwater_protocol::ErrorCode;
 use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 
-/// The topic, the share group and the first transactional id all have this name.
+/// The name of the mixed topic. The share group and the first transactional id use the same name.
 pub const COMMONS: &str = "commons";
 
-/// What became of the records of the topic.
+/// The history of the records that were written to the mixed topic, against which the oracles check its
+/// readers.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Whether a reader of committed records may see a value: it is in no transaction, or a commit of its transaction was sent.
+    /// For each value sent, whether a `read_committed` reader may see it. True if the value is
+    /// non-transactional, or if a commit of its transaction was sent.
     may_be_seen: SortedMap<Bytes, bool>,
-    /// The records that every such reader must see, by partition and offset.
+    /// The records that every `read_committed` reader must see, keyed by partition and offset.
     committed: SortedMap<(i32, i64), Bytes>,
-    /// By partition: the newest offset that a writer was told.
+    /// For each partition, the offset of the most recently acknowledged transactional write. The topic operator
+    /// deletes records up to an offset close to it.
     pub(super) newest: SortedMap<i32, i64>,
-    /// By partition: the steward has asked to delete the records before this offset.
+    /// For each partition, the highest offset before which the topic operator has requested the deletion of
+    /// records.
     pub(super) removable_before: SortedMap<i32, i64>,
 }
 
 impl Ledger {
-    /// O26: a reader of committed records gets a value.
+    /// O26: checks that a `read_committed` reader was allowed to receive `value`. The error describes the
+    /// violation.
     fn judge_seen(&self, reader: &str, (partition, offset): (i32, i64), value: &Bytes) -> Result<(), String> {
         let why = match self.may_be_seen.get(value) {
             Some(true) => return Ok(()),
-            Some(false) => "nobody has committed it",
-            None => "nobody has sent it",
+            Some(false) => "its transaction was not committed",
+            None => "no producer sent it",
         };
-        Err(format!("{reader} gets {value:?} at offset {offset} of {COMMONS} {partition}, and {why}"))
+        Err(format!("{reader} received {value:?} at offset {offset} of {COMMONS} {partition}, but {why}"))
     }
 }
 
-/// Creates the topic, and starts its clients and the steward.
+/// Creates the mixed topic and starts its writers, its readers and the topic operator.
 pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let mut client = |name: &str| Client::new(world, rng.fork(), name);
     let mut setup = client("setup");
@@ -60,7 +66,7 @@ pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, work
             }
         }
         let topic = admin::create(&mut setup, COMMONS, 1, &[("segment.bytes", "1024")]).await;
-        // Brokers hear of the group's settings a little later.
+        // Wait for the group's settings to reach all brokers.
         setup.rest(500, 500).await;
         topic
     });

@@ -1,4 +1,5 @@
-//! Reads the committed records of the common topic, as a consumer and as a member of a share group (O1, O26, O31).
+//! Reads the committed records of the mixed topic, as a consumer and as a member of a share group (O1, O26,
+//! O31).
 
 use super::COMMONS;
 use crate::whole::client::{Client, To, TopicInfo};
@@ -11,10 +12,11 @@ use highwater_core::share::Kind;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages as wire;
 
-/// Looks, 100 ms apart, until every transaction has ended.
+/// The maximum number of attempts, 100 ms apart, to read a partition to its end while transactions are still
+/// open.
 const LOOKS_MAX: usize = 300;
 
-/// Reads some partition from its start again and again, until the run stops.
+/// Repeatedly reads a random partition from its start, until the run stops.
 pub(super) async fn run(mut client: Client) {
     while !client.world.is_stopping() {
         if let Some(topic) = admin::look_up(&mut client, COMMONS).await {
@@ -25,7 +27,7 @@ pub(super) async fn run(mut client: Client) {
     }
 }
 
-/// O31: after the faults, each partition can be read up to its end.
+/// O31: checks that each partition can be read to its end after the faults have stopped.
 pub async fn read_to_the_end(mut client: Client, topic: TopicInfo) {
     for partition in 0..topic.partitions {
         let mut looks = 0;
@@ -41,12 +43,13 @@ pub async fn read_to_the_end(mut client: Client, topic: TopicInfo) {
     }
 }
 
-/// Reads up to the last stable offset. Returns whether no open transaction and no committed record lies behind that.
+/// Reads a partition up to its last stable offset and checks the records. Returns `Some(true)` if no open
+/// transaction and no committed record follows that offset, and `None` if a request fails.
 async fn read_partition(client: &mut Client, topic: &TopicInfo, partition: i32) -> Option<bool> {
     let mut position = list_offset(client, topic, partition, EARLIEST).await?.offset;
     let removable_before = client.world.history().commons.removable_before.get(&partition).copied();
     if position > removable_before.unwrap_or(0) {
-        let what = format_args!("{COMMONS} {partition} starts at {position}, and nobody asked for that");
+        let what = format_args!("{COMMONS} {partition} starts at {position}, but no client requested that deletion");
         client.world.history().complain("O1", what);
     }
     loop {
@@ -60,7 +63,7 @@ async fn read_partition(client: &mut Client, topic: &TopicInfo, partition: i32) 
         let mut expected = history.commons.committed.range((partition, position)..(partition, next));
         let missing = expected.find(|((_, offset), value)| seen.get(offset) != Some(*value));
         if let Some(what) =
-            missing.map(|missing| format!("{COMMONS}: a reader misses the committed {missing:?}"))
+            missing.map(|missing| format!("{COMMONS}: a reader missed the committed record {missing:?}"))
         {
             history.complain("O26", what);
         }
@@ -90,7 +93,8 @@ async fn fetch(
     client.succeeded(data.error_code).map(|()| data)
 }
 
-/// What Kafka's consumer hands to its program from `position` on, and where it reads next.
+/// Filters fetched data as Kafka's `read_committed` consumer does, dropping control batches and aborted
+/// records. Returns the remaining values by offset, and the next fetch offset, which is at least `position`.
 pub(crate) fn committed_records(data: &wire::PartitionData, position: i64) -> (SortedMap<i64, Bytes>, i64) {
     let mut announced: Vec<_> = data.aborted_transactions.iter().flatten().collect();
     let mut aborting = SortedSet::new();
@@ -110,7 +114,8 @@ pub(crate) fn committed_records(data: &wire::PartitionData, position: i64) -> (S
     (seen, next)
 }
 
-/// O26: a share group that reads committed records gets no others. Works until the run stops.
+/// O26: runs a member of a `read_committed` share group until the run stops, and checks that it receives only
+/// committed records.
 pub(super) async fn share(client: Client, topic: TopicInfo) {
     let mut member = Borrower::new(client, COMMONS, topic);
     while !member.client.world.is_stopping() {

@@ -1,4 +1,5 @@
-//! Writes transactions to the common topic, commits some and aborts others, and writes plain records between them.
+//! Writes transactions to the mixed topic, commits some and aborts others, and writes non-transactional records
+//! between them.
 
 use crate::whole::client::{Client, To, TopicInfo};
 use crate::whole::workload::{admin, writing};
@@ -15,9 +16,10 @@ struct Writer {
     written: u64,
 }
 
-/// Works until the run stops. The client's name is the transactional id.
+/// Writes to the mixed topic until the run stops. The client's name is the transactional id.
 pub(super) async fn run(mut client: Client, topic: TopicInfo) {
-    // In these versions each transaction has its own epoch, and adds its partitions by writing to them (KIP-890).
+    // In these versions each transaction has its own epoch, and a Produce request implicitly adds its partition
+    // to the transaction (KIP-890).
     client.speak(ApiKey::Produce, 12, i16::MAX);
     client.speak(ApiKey::EndTxn, 5, i16::MAX);
     let mut writer = Writer { client, topic, written: 0 };
@@ -25,7 +27,7 @@ pub(super) async fn run(mut client: Client, topic: TopicInfo) {
     while !writer.client.world.is_stopping() {
         producer = match producer {
             Some(producer) => writer.transact(producer).await,
-            // This ends the transaction that an error has left open.
+            // InitProducerId also ends any transaction that an error left open.
             None => writer.init().await,
         };
         if writer.client.rng.happens(200) {
@@ -61,7 +63,7 @@ impl Writer {
     }
 
     async fn write_plain(&mut self) -> Option<()> {
-        // The steward may have added partitions.
+        // The topic operator may have added partitions.
         self.topic = admin::look_up(&mut self.client, &self.topic.name).await?;
         let (partition, value) = (self.partition(), self.next_value(true));
         let offset = writing::write(&mut self.client, &self.topic, partition, &value).await?;
@@ -69,7 +71,8 @@ impl Writer {
         Some(())
     }
 
-    /// Writes one transaction, and returns the epoch of the next one.
+    /// Writes one transaction and commits or aborts it at random. Returns the producer id and epoch for the
+    /// next transaction, or `None` if a request fails.
     async fn transact(&mut self, producer: Producer) -> Option<Producer> {
         let id = self.client.name.clone();
         let mut sequences: SortedMap<i32, i32> = SortedMap::new();

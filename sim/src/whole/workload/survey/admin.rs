@@ -1,4 +1,5 @@
-//! What tools ask and change: metadata, settings, the offsets of groups without members, and topics by their names.
+//! A client that sends the requests of admin tools: it describes metadata and configs, commits and deletes the
+//! offsets of groups without members, and creates and deletes topics by name.
 
 use super::any_version;
 use crate::whole::client::{Client, To, TopicInfo};
@@ -6,7 +7,8 @@ use crate::whole::workload::{READERS, admin, group};
 use highwater_protocol::messages as wire;
 use highwater_protocol::{ErrorCode, Message};
 
-/// Works until the run stops. Each round has names of its own, so that a request without an answer disturbs no later one.
+/// Sends rounds of admin requests until the run stops. Each round uses its own group and topic names, so that
+/// an unanswered request cannot disturb a later round.
 pub(in crate::whole::workload) async fn run(mut client: Client, topics: Vec<TopicInfo>) {
     for round in 0_u64.. {
         if client.world.is_stopping() {
@@ -21,7 +23,8 @@ pub(in crate::whole::workload) async fn run(mut client: Client, topics: Vec<Topi
     }
 }
 
-/// A broker may be behind, so little can be said of most answers. They must decode, and the node must go on.
+/// Sends a series of describe and list requests. The broker's metadata may lag, so most responses are barely
+/// checked: they must decode, and the node must keep running.
 async fn describe(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
     let names = || topics.iter().map(|topic| topic.name.clone());
     let named = names().map(|name| wire::MetadataRequestTopic { name: Some(name), ..Default::default() });
@@ -36,7 +39,7 @@ async fn describe(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
             client
                 .world
                 .history()
-                .complain("O46", format_args!("Metadata v{version} tells {told:?} of {topic:?}"));
+                .complain("O46", format_args!("Metadata v{version} returned {told:?} for {topic:?}"));
         }
     }
     let by_id = topics.iter().map(|topic| wire::MetadataRequestTopic { name: None, topic_id: topic.id });
@@ -53,7 +56,7 @@ async fn describe(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
     let request =
         wire::DescribeGroupsRequest { groups: vec![READERS.into(), "nobody".into()], ..Default::default() };
     client.ask(To::Coordinator(READERS), &request).await?;
-    // A producer may name its old id when it starts over (KIP-360).
+    // A producer may send its previous id and epoch when it reinitializes (KIP-360).
     let request = wire::InitProducerIdRequest { producer_id: 1, producer_epoch: 1, ..Default::default() };
     client.ask(To::Any, &request).await?;
     let named = names().map(|name| wire::DescribeTopicPartitionsRequestTopicRequest { name });
@@ -72,7 +75,8 @@ async fn describe(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
     client.ask(To::Any, &request).await.map(drop)
 }
 
-/// O20: offsets of several topics are committed, and deleted by themselves or with their group.
+/// O20: commits offsets for several topics, deletes either the offsets or the entire group, and checks the
+/// fetched offsets after each step.
 async fn commit_and_delete(client: &mut Client, topics: &[TopicInfo], group: &str) -> Option<()> {
     let to = To::Coordinator(group);
     let offsets: Vec<i64> = (1..).take(topics.len()).collect();
@@ -133,12 +137,13 @@ async fn expect_offsets(
         client
             .world
             .history()
-            .complain("O20", format_args!("{group}: {found:?} is read after {expected:?} was acknowledged"));
+            .complain("O20", format_args!("{group}: fetched {found:?} after {expected:?} was acknowledged"));
     }
     Some(())
 }
 
-/// O20: a group's offset does not pass to a new topic of the same name.
+/// O20: commits an offset, deletes and recreates the topic, and checks that the new topic does not inherit the
+/// offset. Returns the new topic.
 async fn create_again(
     client: &mut Client,
     old: TopicInfo,
@@ -148,7 +153,7 @@ async fn create_again(
     client.ask(To::Coordinator(&group), &group::commit(&group, &old, &[(0, 1)], -1, "")).await?;
     client.ask(To::Controller, deletion).await?;
     let new = admin::create(client, &old.name, 1, &[]).await?;
-    // By its id, because the coordinator's broker may still know the old topic under the name.
+    // Fetch by topic id, because the coordinator's broker may still resolve the name to the old topic.
     let topic =
         wire::OffsetFetchRequestTopics { topic_id: new.id, partition_indexes: vec![0], ..Default::default() };
     let asked = wire::OffsetFetchRequestGroup {
@@ -163,12 +168,13 @@ async fn create_again(
         client
             .world
             .history()
-            .complain("O20", format_args!("the new {} has the offset of the deleted one", new.name));
+            .complain("O20", format_args!("the new {} inherited the offset of the deleted topic", new.name));
     }
     Some(new)
 }
 
-/// O46: a dry run changes nothing. A topic is deleted by its name, and then again in the other versions.
+/// O46: creates a topic and checks that a `validate_only` CreatePartitions request changes nothing. Then
+/// recreates the topic and deletes it by name, once in every version of DeleteTopics.
 async fn create_and_delete(client: &mut Client, name: &str) -> Option<()> {
     let topic = admin::create(client, name, 1, &[]).await?;
     let grown = wire::CreatePartitionsTopic { name: name.into(), count: 2, assignments: None };
@@ -181,7 +187,7 @@ async fn create_and_delete(client: &mut Client, name: &str) -> Option<()> {
         client
             .world
             .history()
-            .complain("O46", format_args!("{name} has grown by a request that was only to be validated"));
+            .complain("O46", format_args!("{name} gained partitions from a validate-only request"));
     }
     let named = wire::DeleteTopicState { name: Some(name.into()), ..Default::default() };
     let request =

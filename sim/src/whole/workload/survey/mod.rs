@@ -1,4 +1,5 @@
-//! Clients for the forms that the others leave out: every version, several topics in one request, and the questions of tools.
+//! Clients that send the request variants that the other workloads omit: every API version, several topics in
+//! one request, and the queries of admin tools.
 
 pub(super) mod admin;
 pub(super) mod records;
@@ -7,7 +8,7 @@ pub(super) mod sharing;
 use crate::whole::client::Client;
 use highwater_protocol::Request;
 
-/// Draws one of all versions of a request.
+/// Picks a random version from all supported versions of the request `R`.
 fn any_version<R: Request>(client: &mut Client) -> i16 {
     client.rng.within(R::VERSIONS.min as u64, R::VERSIONS.max as u64) as i16
 }

@@ -1,4 +1,5 @@
-//! Writes and reads all partitions in one request. The broker leads some of them, so answers mix success and errors.
+//! A client that writes and reads all partitions in a single request. The chosen broker leads only some of the
+//! partitions, so its responses mix successes and errors.
 
 use super::any_version;
 use crate::shared::check::records;
@@ -11,16 +12,18 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages as wire;
 use highwater_protocol::{ErrorCode, Uuid};
 
-/// Where the client reads a partition.
+/// The client's read position in one partition.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     offset: i64,
-    /// The epoch of the record before it; -1 if it has read none.
+    /// The leader epoch of the record before `offset`, or -1 if the client has not read that record.
     last_epoch: i32,
-    /// The newest leader epoch that it knows of.
+    /// The newest leader epoch that the client has seen for the partition.
     leader_epoch: i32,
 }
 
+/// A client whose Produce, ListOffsets, Fetch and OffsetForLeaderEpoch requests each cover all partitions of
+/// all its topics.
 struct Wide {
     client: Client,
     topics: Vec<TopicInfo>,
@@ -28,7 +31,7 @@ struct Wide {
     number: u64,
 }
 
-/// Works until the run stops.
+/// Writes and reads all partitions of `topics` in rounds, until the run stops.
 pub(in crate::whole::workload) async fn run(client: Client, topics: Vec<TopicInfo>) {
     let keys = topics.iter().flat_map(|topic| (0..topic.partitions).map(|index| topic.key(index)));
     let positions = keys.map(|key| (key, Position { offset: 0, last_epoch: -1, leader_epoch: -1 })).collect();
@@ -55,13 +58,14 @@ impl Wide {
         self.validate(to).await
     }
 
-    /// The partition that an answer names, by name or by id.
+    /// Returns the key of a partition in a response, which identifies the topic either by name or by id.
     fn key(&self, name: &str, id: Uuid, index: i32) -> PartitionKey {
         let topic = self.topics.iter().find(|topic| topic.name == name || topic.id == id);
-        topic.expect("an answer names the topics of its request").key(index)
+        topic.expect("a response contains only the topics of its request").key(index)
     }
 
-    /// The topics of a request, each with all its partitions.
+    /// Builds the topic list of a request that covers all partitions. `topic` and `partition` construct the
+    /// request's entries.
     fn all<T, P>(
         &self,
         topic: fn(String, Uuid, Vec<P>) -> T,
@@ -106,7 +110,8 @@ impl Wide {
         Some(())
     }
 
-    /// Moves on to the first record that is left, or to one of the last second.
+    /// Advances each read position to the log start offset, or to the first record of the last second. O16: a
+    /// record found by timestamp must not be older than that timestamp.
     async fn list_offsets(&mut self, to: To<'_>) -> Option<()> {
         let timestamp =
             *self.client.rng.pick(&[crate::whole::workload::reading::EARLIEST, Clock::wall().0 - 1000]);
@@ -133,7 +138,7 @@ impl Wide {
                 if found.offset >= 0 && found.timestamp < timestamp {
                     self.client.world.history().complain(
                         "O16",
-                        format_args!("{}: a search for time {timestamp} finds {found:?}", topic.name),
+                        format_args!("{}: a search for timestamp {timestamp} found {found:?}", topic.name),
                     );
                 }
                 let position =
@@ -176,7 +181,7 @@ impl Wide {
                 );
             }
         }
-        // In a session it then loses interest in all of them at once.
+        // Open a fetch session, then make it forget all partitions in one request.
         let answer = self
             .client
             .ask_in(to, &wire::FetchRequest { session_epoch: 0, max_bytes: 1, ..request }, version)
@@ -195,7 +200,7 @@ impl Wide {
             self.client
                 .world
                 .history()
-                .complain("O17", "a fetch session answers for partitions that it was to forget");
+                .complain("O17", "a fetch session returned partitions that the client had removed from it");
         }
         Some(())
     }
@@ -224,7 +229,8 @@ impl Wide {
         Some(())
     }
 
-    /// O2: no leader tells a consumer that records which it has read were cut (KIP-320).
+    /// O2: checks with OffsetForLeaderEpoch that no leader reports a truncation of records that this client has
+    /// already read (KIP-320).
     async fn validate(&mut self, to: To<'_>) -> Option<()> {
         let topics = self.all(
             |topic, _, partitions| wire::OffsetForLeaderTopic { topic, partitions },
@@ -243,7 +249,7 @@ impl Wide {
                     self.client
                         .world
                         .history()
-                        .complain("O2", format_args!("{}: a reader at {at:?} is told {end:?}", topic.topic));
+                        .complain("O2", format_args!("{}: a reader at {at:?} received {end:?}", topic.topic));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! A member of a share group that works on several topics in each request.
+//! A share group member whose requests each cover several topics.
 
 use crate::shared::check::records;
 use crate::whole::client::{Client, To, TopicInfo};
@@ -9,7 +9,7 @@ use highwater_protocol::messages as wire;
 const GROUP: &str = "group-wide";
 const ACCEPT: i8 = 1;
 
-/// Works until the run stops.
+/// Runs one share session after another, until the run stops.
 pub(in crate::whole::workload) async fn run(mut client: Client, topics: Vec<TopicInfo>) {
     while !client.world.is_stopping() {
         session(&mut client, &topics).await;
@@ -17,7 +17,8 @@ pub(in crate::whole::workload) async fn run(mut client: Client, topics: Vec<Topi
     }
 }
 
-/// One session with one broker: it fetches from all partitions, accepts what came, and forgets them again.
+/// Runs one share session with one broker: fetches from all partitions, accepts the acquired records, and then
+/// removes the partitions from the session.
 async fn session(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
     let joining = wire::ShareGroupHeartbeatRequest {
         group_id: GROUP.into(),
@@ -74,12 +75,12 @@ async fn session(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
         client
             .world
             .history()
-            .complain("O32", format_args!("{GROUP} gets records of a partition that it has forgotten"));
+            .complain("O32", format_args!("{GROUP} received records of a partition that it had removed from its session"));
     }
     Some(())
 }
 
-/// O2: records stand under their own topic and partition.
+/// O2: checks that the fetched records match what other readers saw at the same topic, partition and offset.
 fn judge(client: &Client, topics: &[TopicInfo], fetched: &wire::ShareFetchResponse) {
     let mut history = client.world.history();
     for topic in topics {
@@ -99,7 +100,8 @@ fn judge(client: &Client, topics: &[TopicInfo], fetched: &wire::ShareFetchRespon
     }
 }
 
-/// O34: each partition of an acknowledgement has its answer.
+/// O34: accepts all acquired records, and checks that the response has a result for each acknowledged
+/// partition.
 async fn accept(client: &mut Client, to: To<'_>, fetched: &wire::ShareFetchResponse) -> Option<()> {
     let mut unanswered = SortedSet::new();
     let mut request = wire::ShareAcknowledgeRequest {
@@ -132,7 +134,7 @@ async fn accept(client: &mut Client, to: To<'_>, fetched: &wire::ShareFetchRespo
         }
     }
     if !unanswered.is_empty() {
-        client.world.history().complain("O34", format_args!("{GROUP} has no answer for {unanswered:?}"));
+        client.world.history().complain("O34", format_args!("{GROUP} received no acknowledgement result for {unanswered:?}"));
     }
     Some(())
 }

@@ -1,4 +1,6 @@
-//! O70: a reader that comes long after the records were written, by offset, time and epoch, under both isolation levels.
+//! O70: a reader that reads records long after they were written. It looks them up by offset, timestamp and
+//! leader epoch, under both isolation levels, and checks each response against a model of a log without an
+//! object store.
 
 use super::READ_LATE;
 use super::model::{Bounds, Model};
@@ -14,14 +16,15 @@ use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ApiKey, ErrorCode, Request, messages as wire};
 use std::sync::Arc;
 
-/// The kinds of offsets, each with the first version of ListOffsets that has it.
+/// The special timestamps of ListOffsets, each with the oldest version in which the reader sends it.
 const SPECIAL: [(i64, i16); 5] =
     [(EARLIEST, 4), (MAX_TIMESTAMP, 7), (EARLIEST_LOCAL, 8), (LATEST_TIERED, 9), (EARLIEST_PENDING, 11)];
 
-/// So many fetches in a row may bring nothing from a healthy cluster.
+/// The number of consecutive fetches without records after which reading from a healthy cluster counts as a
+/// violation.
 const EMPTY_FETCHES_MAX: usize = 100;
 
-/// Where a reader reads, and how.
+/// The partition, broker and isolation level of a read.
 #[derive(Clone, Debug)]
 struct Target {
     topic: TopicInfo,
@@ -30,6 +33,7 @@ struct Target {
     reads_committed: bool,
 }
 
+/// A client that reads old, possibly tiered records and checks the responses (O70).
 #[derive(Debug)]
 pub(crate) struct LateReader {
     client: Client,
@@ -40,7 +44,7 @@ impl LateReader {
         Self { client }
     }
 
-    /// Reads a little here and there until the run stops.
+    /// Reads short ranges at random offsets of random partitions, until the run stops.
     pub(super) async fn run(mut self) {
         while !self.client.world.is_stopping() {
             self.visit().await;
@@ -48,7 +52,8 @@ impl LateReader {
         }
     }
 
-    /// Reads every partition of a healthy cluster from its start to its end, and searches in it.
+    /// Reads every partition of `topics` from start to end, and runs offset lookups in each. The cluster must
+    /// be healthy.
     pub(crate) async fn read_everything(mut self, topics: Vec<TopicInfo>) {
         for topic in topics {
             for partition in 0..topic.partitions {
@@ -57,7 +62,8 @@ impl LateReader {
         }
     }
 
-    /// Fetches a partition's first offset once, and returns the error and whether records came.
+    /// Fetches once from a partition's log start offset. Returns the error code and whether the response
+    /// contained records.
     pub(crate) async fn fetch_first(mut self, topic: TopicInfo, partition: i32) -> Option<(ErrorCode, bool)> {
         let target = self.leader(topic, partition).await?;
         let start = self.bounds(&target)?.1.start;
@@ -82,7 +88,7 @@ impl LateReader {
         let mut offset = self.draw_offset(&target)?;
         self.search(&target, offset).await;
         if self.client.rng.happens(250) {
-            // Followers serve cold records, too (KIP-392).
+            // Followers also serve cold records (KIP-392).
             target.broker = self.client.rng.within(1, self.client.world.hosts.len() as u64) as i32;
         }
         for _ in 0..self.client.rng.within(1, 6) {
@@ -100,7 +106,7 @@ impl LateReader {
         while !self.client.world.is_stopping() {
             empty_fetches += 1;
             if empty_fetches == EMPTY_FETCHES_MAX {
-                let what = format_args!("{} {partition} does not read at {position}: {last:?}", topic.name);
+                let what = format_args!("{} {partition} cannot be read at {position}: {last:?}", topic.name);
                 return self.client.world.history().complain("O70", what);
             }
             let Some(target) = self.leader(topic.clone(), partition).await else { continue };
@@ -124,14 +130,16 @@ impl LateReader {
         }
     }
 
-    /// The first offset, the last cold one, or any.
+    /// Picks at random the log start offset, the last offset that is only in the object store, or an arbitrary
+    /// offset of the log.
     fn draw_offset(&mut self, target: &Target) -> Option<i64> {
         let (_, Bounds { start, local_start, end, .. }) = self.bounds(target)?;
         let any = self.client.rng.within(start as u64, end.max(start) as u64) as i64;
         Some(*self.client.rng.pick(&[start, (local_start - 1).max(start), any, any]))
     }
 
-    /// Asks for an offset of some kind, for the time of the record at `offset`, and for the end of its epoch.
+    /// Runs and checks three lookups: a random special timestamp, the timestamp of the batch at `offset`, and
+    /// the end of that batch's leader epoch.
     async fn search(&mut self, target: &Target, offset: i64) -> Option<()> {
         let (special, version) = *self.client.rng.pick(&SPECIAL);
         self.list_offset(target, special, version).await?;
@@ -177,7 +185,7 @@ impl LateReader {
         self.judge(target, bounds, |model| model.list_offset(timestamp, &told))
     }
 
-    /// Returns the error, and where to read on.
+    /// Fetches at `offset` and checks the response. Returns the error code and the next fetch offset.
     async fn fetch(
         &mut self,
         target: &Target,
@@ -215,7 +223,8 @@ impl LateReader {
         Some((data.error_code, next))
     }
 
-    /// The replica that is asked, and its bounds.
+    /// Returns the replica that `target` addresses and its current bounds, read directly from the simulated
+    /// node.
     fn bounds(&self, target: &Target) -> Option<(Arc<Partition>, Bounds)> {
         let node = self.client.world.history().nodes.get(&target.broker)?.upgrade()?;
         let partition = node.partition_table().find(TopicRef::Id(target.topic.id), target.partition).ok()?;
@@ -223,7 +232,9 @@ impl LateReader {
         Some((partition, bounds))
     }
 
-    /// The answer, and the replica's bounds before and after it. Nothing if another replica may have answered.
+    /// Sends a request to the target's broker. Returns the response with the replica's bounds before and after
+    /// the request. Returns `None` if no response arrives, or if the replica is missing or was replaced in the
+    /// meantime.
     async fn ask<R: Request<Response: Send> + Sync>(
         &mut self,
         target: &Target,

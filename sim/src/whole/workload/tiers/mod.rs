@@ -1,4 +1,5 @@
-//! What clients do in a run with an object store: late readers, an operator who changes how topics are tiered, and one who restores.
+//! The workload of a run with an object store: late readers, which read old records, an operator that changes
+//! the tiering configs of topics, and an operator that restores from backups.
 
 mod late_reader;
 mod model;
@@ -16,10 +17,11 @@ use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The topic whose old records the operator may delete in every way, and whose objects may go missing for a while.
+/// The topic whose old records the operator may delete by any method, and whose objects may be temporarily
+/// missing from the store.
 pub(crate) const ARCHIVE: &str = "archive";
 
-/// The topics that late readers read, as far as a run has them. None is compacted.
+/// The topics that late readers read, if they exist in the run. None of them is compacted.
 pub(crate) const READ_LATE: [&str; 6] = [
     ARCHIVE,
     "orders",
@@ -29,7 +31,7 @@ pub(crate) const READ_LATE: [&str; 6] = [
     "dlq.sharers",
 ];
 
-/// Creates the topic, and starts its producer, the readers and the operator.
+/// Creates the `ARCHIVE` topic and starts its producer, the late readers and the tiering operator.
 pub(crate) async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let mut client = |name: &str| Client::new(world, rng.fork(), name);
     let mut setup = client("setup");

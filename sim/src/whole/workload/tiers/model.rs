@@ -1,7 +1,7 @@
-//! O70: the answers that a log without an object store would give.
+//! O70: a model of the responses that a log without an object store would give.
 //!
-//! A replica's start and end move while a request is on its way. So each check takes them from before and after the request, and
-//! accepts every answer that was right at some moment between.
+//! A replica's start and end offsets move while a request is in flight. Each check therefore uses the bounds
+//! from before and after the request, and accepts any response that was correct at some moment in between.
 
 use crate::whole::store::committed::CommittedLog;
 use crate::whole::workload::commons::committed_records;
@@ -14,12 +14,12 @@ use highwater_core::tier::Pointer;
 use highwater_protocol::{ErrorCode, messages as wire};
 use std::ops::Range;
 
-/// The bounds of a replica at one moment.
+/// A snapshot of a replica's start offsets, readable end offset and manifest pointer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) start: i64,
     pub(super) local_start: i64,
-    /// The high watermark, or for a reader of committed records the last stable offset.
+    /// The high watermark, or the last stable offset for a `read_committed` reader.
     pub(super) end: i64,
     pointer: Pointer,
 }
@@ -36,7 +36,8 @@ impl Bounds {
     }
 }
 
-/// What is known about one request to one replica.
+/// The data against which one response of one replica is checked: the committed log, and the replica's bounds
+/// before and after the request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Model<'a> {
     pub(super) log: &'a CommittedLog,
@@ -46,7 +47,7 @@ pub(super) struct Model<'a> {
 }
 
 impl Model<'_> {
-    /// The offsets that could be read all the time.
+    /// Returns the offsets that were readable for the entire duration of the request.
     fn readable(&self) -> Range<i64> {
         self.log.start_max.max(self.log.whole_from)..self.before.end.min(self.after.end).min(self.log.end)
     }
@@ -89,7 +90,8 @@ impl Model<'_> {
     ) -> Result<(), String> {
         let (before, after) = (&self.before, &self.after);
         let is_between = |one: i64, other: i64| (one.min(other)..=one.max(other)).contains(&told.offset);
-        // Without uploaded records, there is no such offset. Nor do the ends of a backup only rise.
+        // The tiered offsets do not exist without uploaded records, and the end offset of a backup can also
+        // decrease.
         let stays_uploaded = |pointer: &Pointer| pointer.is_tiered() && pointer.end.0 > after.start;
         let is_uploaded = stays_uploaded(&before.pointer) && stays_uploaded(&after.pointer);
         let holds = match asked {
@@ -105,10 +107,10 @@ impl Model<'_> {
         if holds && has_right_epoch {
             return Ok(());
         }
-        Err(format!("the offset of timestamp {asked} is {told:?}; its batch is of epoch {epoch:?}"))
+        Err(format!("the offset of timestamp {asked} is {told:?}; its batch has epoch {epoch:?}"))
     }
 
-    /// Whether the answer is the first record whose timestamp is at least `time`.
+    /// Returns whether the response identifies the first record whose timestamp is at least `time`.
     fn is_first_from(&self, time: i64, told: &wire::ListOffsetsPartitionResponse) -> bool {
         let readable = self.readable();
         let passed = if told.offset < 0 { readable } else { readable.start..told.offset.min(readable.end) };
@@ -124,14 +126,15 @@ impl Model<'_> {
         told.offset < 0 || (is_that_record && is_in_log && told.timestamp >= time)
     }
 
-    /// A leader names no record if the one with the largest timestamp is not committed yet.
+    /// Returns whether the response identifies the record with the largest timestamp. A response without a
+    /// record also passes, because a leader returns none while that record is uncommitted.
     fn has_largest_time(&self, told: &wire::ListOffsetsPartitionResponse) -> bool {
         let is_later = |record: batch::Record| record.timestamp.0 > told.timestamp;
         told.offset < 0
             || (self.is_first_from(told.timestamp, told) && !self.log.records(self.readable()).any(is_later))
     }
 
-    /// `asked` is the epoch of the batch at `offset`.
+    /// Checks an OffsetForLeaderEpoch response for `leader_epoch`, which is the epoch of the batch at `offset`.
     pub(super) fn epoch_end(
         &self,
         offset: i64,
@@ -153,7 +156,7 @@ impl Model<'_> {
         }
         let next = next.map(|batch| batch.header.base_offset);
         Err(format!(
-            "epoch {asked} has offset {offset}, the next begins at {next:?}, and a reader is told {told:?}"
+            "epoch {asked} has offset {offset}, the next epoch starts at {next:?}, but a reader received {told:?}"
         ))
     }
 }

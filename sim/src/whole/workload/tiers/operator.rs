@@ -1,4 +1,5 @@
-//! An operator who turns tiering on, stops and resumes uploads, and deletes old records in every way (KIP-405, KIP-950).
+//! An operator that enables and disables tiering, stops and resumes uploads, and deletes old records through
+//! retention and DeleteRecords (KIP-405, KIP-950).
 
 use super::{ARCHIVE, READ_LATE};
 use crate::whole::client::{Client, To, TopicInfo};
@@ -15,7 +16,7 @@ const STOP_UPLOADS: [(&str, &str); 3] =
 const TURN_OFF: [(&str, &str); 2] =
     [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
 
-/// Only the archive gets these.
+/// Retention, upload lag and segment configs that the operator applies only to the `ARCHIVE` topic.
 const SETTINGS: [(&str, &str); 7] = [
     ("retention.bytes", "6000"),
     ("retention.bytes", "-1"),
@@ -26,7 +27,7 @@ const SETTINGS: [(&str, &str); 7] = [
     ("segment.bytes", "1024"),
 ];
 
-/// Works until the faults end.
+/// Makes random tiering changes until the faults end.
 pub(super) async fn run(mut client: Client, archive: TopicInfo) {
     while !client.world.is_stopping() && !client.world.is_calm() {
         act(&mut client, &archive).await;
@@ -49,7 +50,8 @@ async fn act(client: &mut Client, archive: &TopicInfo) -> Option<()> {
     client.succeeded(code)
 }
 
-/// Deletes up to any offset: one that only the store has, one that it lacks yet, or the end.
+/// Deletes the records before a random offset, which may be only in the object store, not uploaded yet, or the
+/// end of the log.
 async fn delete_records(client: &mut Client, topic: &TopicInfo) -> Option<()> {
     let partition_index = client.rng.below(topic.partitions as u64) as i32;
     let end = list_offset(client, topic, partition_index, LATEST).await?.offset;

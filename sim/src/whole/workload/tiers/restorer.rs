@@ -1,4 +1,4 @@
-//! The operator's side of O75: it takes the steps of `highwater restore`, and reads what has come back.
+//! The operator's part of O75: performs the steps of `highwater restore` and reads the restored records.
 
 use crate::shared::tier::StoreClient;
 use crate::whole::client::{Client, To, TopicInfo};
@@ -21,23 +21,24 @@ use highwater_tier::store::Store;
 use std::error::Error;
 use std::ops::Range;
 
-/// Tries, up to 100 ms apart, until a cluster that can serve a request must have served it.
+/// The number of failed attempts, up to 100 ms apart, after which the restorer reports a violation. A working
+/// cluster must have served the request by then.
 const TRIES_MAX: usize = 300;
 
-/// The groups that commit offsets.
+/// The consumer groups that commit offsets during a run.
 const GROUPS: [&str; 4] = [READERS, "group-members", "group-register", crate::shared::transactions::COPIERS];
 
-/// Why a step is tried again.
+/// An error in a step of a restore, after which the step is retried.
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// What a reader of committed records finds in a partition.
+/// The offset range and the records that a `read_committed` reader finds in a restored partition.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) offsets: Range<i64>,
     records: SortedMap<i64, Record>,
 }
 
-/// The operator.
+/// A simulated operator that restores a cluster or a deleted topic from the object store and reads the result.
 #[derive(Debug)]
 pub(crate) struct Restorer {
     client: Client,
@@ -51,7 +52,8 @@ impl Restorer {
         Self { client, store, tries: 0 }
     }
 
-    /// Waits before the next try, or complains that there were too many.
+    /// Counts a failed attempt and waits before the next. Reports a violation when the count reaches
+    /// `ATTEMPTS_MAX`. Returns `None` if the run is stopping.
     async fn try_again(&mut self, what: &str, why: Failure) -> Option<()> {
         self.tries += 1;
         self.client.note(format_args!("{what}: {why}"));
@@ -63,7 +65,8 @@ impl Restorer {
         (!self.client.world.is_stopping()).then_some(())
     }
 
-    /// Fills an empty cluster from the newest backup. After any failure it begins again, as a person would.
+    /// Restores an empty cluster from the newest backup. After any failure the preparation starts over, as a
+    /// human operator would do.
     pub(crate) async fn restore_cluster(mut self) -> Option<Plan> {
         let plan = loop {
             match Box::pin(self.prepare_cluster()).await {
@@ -74,7 +77,7 @@ impl Restorer {
         self.commit(plan).await
     }
 
-    /// Deletes a topic, and after a while brings it back under this name. The store must have no faults.
+    /// Deletes a topic and, after a short delay, restores it as `name`. The store must be free of faults.
     pub(crate) async fn delete_and_restore(mut self, topic: TopicInfo, name: String) -> Option<Plan> {
         let state = wire::DeleteTopicState { name: None, topic_id: topic.id };
         let request =
@@ -82,7 +85,7 @@ impl Restorer {
         let code = self.client.ask(To::Controller, &request).await?.responses.pop()?.error_code;
         self.client.succeeded(code)?;
         self.client.rest(0, 600).await;
-        // The delay of deletions may run out first, and then the command says so.
+        // The deletion delay may expire first, in which case the restore command reports an error.
         let plan = Box::pin(self.prepare_topic(&topic, &name)).await;
         let plan =
             plan.inspect_err(|why| self.client.note(format_args!("{name} is not restored: {why}"))).ok()?;
@@ -96,14 +99,14 @@ impl Restorer {
             return Err("not all nodes run".into());
         }
         let owner = Owner { cluster_id: survey.cluster_id.clone(), mark };
-        let newest = claim::newest(&self.store, None).await?.ok_or("the store has no claim")?;
+        let newest = claim::newest(&self.store, None).await?.ok_or("the store has no ownership marker")?;
         let generation = if newest.owner == owner { newest.generation } else { newest.generation + 1 };
         let names = backup::list(&self.store).await?;
-        let chosen = restore::newest_backup(&self.store, &names, None).await?.ok_or("no backup reads")?;
+        let chosen = restore::newest_backup(&self.store, &names, None).await?.ok_or("no backup is readable")?;
         let plan = self.plan(&chosen.backup, Scope::Cluster, generation, &survey).await?;
         let standing = claim::claim(&self.store, generation, &owner, self.now()).await?;
         if !matches!(standing, Standing::Ours(_)) || survey.claim != Some((generation, mark)) {
-            return Err("the cluster has not seen its claim".into());
+            return Err("the cluster has not seen its ownership marker".into());
         }
         plan.write_repairs(&self.store).await?;
         Ok(plan)
@@ -111,11 +114,11 @@ impl Restorer {
 
     async fn prepare_topic(&mut self, topic: &TopicInfo, name: &str) -> Result<Plan, Failure> {
         let (survey, id) = (self.survey().await?, TopicId(topic.id.0));
-        let (generation, _) = survey.claim.ok_or("the cluster has no claim")?;
+        let (generation, _) = survey.claim.ok_or("the cluster has no ownership marker")?;
         let names = backup::list(&self.store).await?;
         let chosen =
             restore::deleted_topic(&self.store, &names, None, &topic.name, &|found| found == id).await?;
-        let (chosen, _) = chosen.ok_or("no backup has it")?;
+        let (chosen, _) = chosen.ok_or("no backup contains the topic")?;
         let plan = self.plan(&chosen.backup, Scope::Topic(id, name), generation, &survey).await?;
         let hold = Hold { generation, metadata_offset: survey.metadata_offset, time: self.now() };
         self.store.put(&hold.name(id), vec![Bytes::new()]).await?;
@@ -124,7 +127,7 @@ impl Restorer {
         Ok(plan)
     }
 
-    /// The time of the nodes, with the hours that they have skipped.
+    /// Returns the nodes' wall-clock time, including the hours that the simulator has skipped.
     fn now(&self) -> highwater_core::time::Timestamp {
         let clock: Clock = self.client.world.forward.clock();
         clock.timestamp()
@@ -164,31 +167,33 @@ impl Restorer {
     }
 
     async fn survey(&mut self) -> Result<Survey, Failure> {
-        Ok(Survey::decode(&self.ask(Bytes::new()).await?.survey).ok_or("the survey does not read")?)
+        Ok(Survey::decode(&self.ask(Bytes::new()).await?.survey).ok_or("cannot decode the target summary")?)
     }
 
-    /// The controller does nothing twice, so a request without an answer is sent again.
+    /// Submits the restore plan to the controller, retrying after every failure. Retries are safe because the
+    /// controller applies a restore only once.
     async fn commit(mut self, plan: Plan) -> Option<Plan> {
         while let Err(why) = self.ask(plan.restoration.encode()).await {
-            self.try_again("the controller does not take the restore", why).await?;
+            self.try_again("the controller did not accept the restore", why).await?;
         }
         self.client.note("the restore is committed");
         Some(plan)
     }
 
-    /// Reads the committed records of a partition, up to its end. No transaction may be open there.
+    /// Reads the committed records of a partition up to its end. The partition must have no open transaction.
     pub(crate) async fn read(mut self, topic: TopicInfo, partition: i32) -> Option<Found> {
         let mut found = None;
         loop {
             match self.read_on(&topic, partition, &mut found).await {
                 Ok(true) => return found,
                 Ok(false) => {}
-                Err(why) => self.try_again(&format!("{} {partition} does not read", topic.name), why).await?,
+                Err(why) => self.try_again(&format!("{} {partition} cannot be read", topic.name), why).await?,
             }
         }
     }
 
-    /// Whether it is at the end.
+    /// Fetches once and appends the committed records to `restored`. Returns whether the end of the partition
+    /// was reached.
     async fn read_on(
         &mut self,
         topic: &TopicInfo,
@@ -218,8 +223,8 @@ impl Restorer {
         };
         let answer = self.client.ask(To::Leader(topic.key(partition)), &request).await;
         let data =
-            answer.and_then(|mut answer| answer.responses.pop()?.partitions.pop()).ok_or("no answer")?;
-        // Retention goes on in the restored cluster.
+            answer.and_then(|mut answer| answer.responses.pop()?.partitions.pop()).ok_or("no response")?;
+        // Retention also runs in the restored cluster, so start over if the offset is out of range.
         found.take_if(|_| data.error_code == ErrorCode::OffsetOutOfRange);
         let Some(found) = found.as_mut().filter(|_| !data.error_code.is_error()) else {
             return Err(format!("offset {fetch_offset}: {}", data.error_code).into());
@@ -234,14 +239,14 @@ impl Restorer {
         if next == fetch_offset && next < data.high_watermark {
             let (stable, end) = (data.last_stable_offset, data.high_watermark);
             return Err(format!(
-                "nothing comes at offset {next}; it is stable up to {stable} and ends at {end}"
+                "no records at offset {next}; the log is stable up to {stable} and ends at {end}"
             )
             .into());
         }
         Ok(next >= data.high_watermark)
     }
 
-    /// Complains of a group that has committed an offset beyond the partition's end.
+    /// Reports a violation for each group whose committed offset is beyond `end`, the partition's end offset.
     pub(crate) async fn check_groups(mut self, topic: TopicInfo, partition: i32, end: i64) -> Option<()> {
         for name in GROUPS {
             let offsets = loop {
@@ -249,7 +254,7 @@ impl Restorer {
                     .await
                 {
                     Some(offsets) => break offsets,
-                    None => self.try_again(name, "its offsets are not told".into()).await?,
+                    None => self.try_again(name, "cannot fetch its offsets".into()).await?,
                 }
             };
             if offsets.iter().any(|(_, offset)| *offset > end) {
@@ -262,7 +267,8 @@ impl Restorer {
 }
 
 impl Found {
-    /// These are the records that readers saw in the lost log before `end`. Of a compacted log, the newest of each key are enough.
+    /// Checks that the restored records are those that readers saw in the `lost` log before `end`. For a
+    /// compacted log, the newest record of each key is sufficient.
     pub(crate) fn is_prefix_of(
         &self,
         lost: &CommittedLog,
@@ -270,10 +276,10 @@ impl Found {
         is_compacted: bool,
     ) -> Result<(), String> {
         if self.offsets.end < end {
-            return Err(format!("its backup ends at {end}, and it reads as {:?}", self.offsets));
+            return Err(format!("its backup ends at {end}, but its readable range is {:?}", self.offsets));
         }
         if let Some((offset, _)) = self.records.range(end..).next() {
-            return Err(format!("its backup ends at {end}, and it has a record at offset {offset}"));
+            return Err(format!("its backup ends at {end}, but it has a record at offset {offset}"));
         }
         for batch in lost.within(self.offsets.start..end) {
             let Some(is_visible) = lost.is_visible(batch) else { continue };

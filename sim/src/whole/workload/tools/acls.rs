@@ -1,6 +1,7 @@
-//! Creates rules, finds them with filters, meets them as a user, and deletes them.
+//! Creates ACLs, describes them with filters, tests their effect as a user, and deletes them.
 //!
-//! The rules are about transactional ids, for which [`guarded`](crate::whole::workload::guarded) makes none.
+//! The ACLs apply to transactional ids, for which the [`guarded`](crate::whole::workload::guarded) workload
+//! creates none.
 
 use super::users::PASSWORD;
 use super::{OK, Tool, split};
@@ -9,10 +10,10 @@ use highwater_core::security::{Operation, Pattern, Permission, ResourceType};
 use highwater_protocol::ErrorCode::{InvalidRequest, TransactionalIdAuthorizationFailed};
 use highwater_protocol::messages as wire;
 
-/// In a filter: any value of a field.
+/// The value of an ACL filter field that matches anything.
 pub(super) const ANY: i8 = 1;
 
-/// In a filter: every pattern that covers the name.
+/// The pattern type of an ACL filter that matches every pattern covering the given name.
 const MATCH: i8 = 2;
 
 const ADA: &str = "User:ada";
@@ -59,11 +60,11 @@ pub(super) async fn expect_count(
     count: usize,
 ) -> Option<()> {
     let answer = tool.ask(filter).await?;
-    tool.expect_codes("a description of rules", [answer.error_code], &[OK])?;
+    tool.expect_codes("a description of ACLs", [answer.error_code], &[OK])?;
     tool.expect(&format!("{filter:?}"), answer.resources.iter().map(|of| of.acls.len()).sum::<usize>(), count)
 }
 
-/// Compares which of these transactional ids a user may describe.
+/// Checks which of the transactional ids in `ids` the user may describe.
 async fn expect_rights(tool: &Tool, user: &Connection, ids: &[String], expected: &[bool]) -> Option<()> {
     let answer =
         user.send(&wire::DescribeTransactionsRequest { transactional_ids: ids.to_vec() }).await.ok()?;
@@ -71,10 +72,12 @@ async fn expect_rights(tool: &Tool, user: &Connection, ids: &[String], expected:
         let state = answer.transaction_states.iter().find(|state| state.transactional_id == *id);
         state.is_some_and(|state| state.error_code != TransactionalIdAuthorizationFailed)
     };
-    tool.expect(&format!("the rights to {ids:?}"), ids.iter().map(may_describe).collect::<Vec<_>>(), expected)
+    tool.expect(&format!("the permissions for {ids:?}"), ids.iter().map(may_describe).collect::<Vec<_>>(), expected)
 }
 
-/// A prefix is allowed in the clients' network. One name under it is denied there, and another one in another network.
+/// Creates, describes, tests and deletes three ACLs. One allows a prefix for the clients' network, one denies a
+/// name under that prefix for the same network, and one denies another name for a different network. Invalid
+/// ACLs must be rejected.
 pub(super) async fn life_of_rules(tool: &mut Tool) -> Option<()> {
     let prefix = format!("{}/", tool.name);
     let ids = ["denied", "elsewhere", "free"].map(|name| format!("{prefix}{name}"));
@@ -89,7 +92,7 @@ pub(super) async fn life_of_rules(tool: &mut Tool) -> Option<()> {
         (wire::AclCreation { operation: ANY, ..good }, InvalidRequest),
     ]);
     let answer = tool.ask(&wire::CreateAclsRequest { creations }).await?;
-    tool.expect_codes("new rules", answer.results.iter().map(|of| of.error_code), &expected)?;
+    tool.expect_codes("new ACLs", answer.results.iter().map(|of| of.error_code), &expected)?;
 
     expect_count(tool, &filter(&ids[0], MATCH), 2).await?;
     expect_count(tool, &filter(&ids[0], ANY), 1).await?;
@@ -109,17 +112,18 @@ pub(super) async fn life_of_rules(tool: &mut Tool) -> Option<()> {
     let filters = vec![deletion(&ids[0]), deletion(&ids[1]), unknown_operation];
     let answer = tool.ask(&wire::DeleteAclsRequest { filters }).await?;
     tool.expect_codes(
-        "deleted rules",
+        "deleted ACLs",
         answer.filter_results.iter().map(|of| of.error_code),
         &[OK, OK, InvalidRequest],
     )?;
     let counts: Vec<usize> = answer.filter_results.iter().map(|of| of.matching_acls.len()).collect();
-    tool.expect("the numbers of deleted rules", counts, [2, 2, 0])?;
+    tool.expect("the numbers of deleted ACLs", counts, [2, 2, 0])?;
     expect_count(tool, &filter(&ids[1], MATCH), 0).await?;
     expect_rights(tool, &ada, &ids, &[false; 3]).await
 }
 
-/// Creates more rules than one chunk of the metadata holds, some of which can never apply, and deletes all with one filter.
+/// Creates several ACLs, sometimes more than one chunk of the metadata image holds, and deletes them all with
+/// one filter. Some of the ACLs can never match.
 pub(super) async fn many_rules(tool: &mut Tool) -> Option<()> {
     let principal = format!("{}:{}", tool.client.rng.pick(&["User", "Group"]), tool.name);
     let count = *tool.client.rng.pick(&[5, 5, 5, 140]);
@@ -131,7 +135,7 @@ pub(super) async fn many_rules(tool: &mut Tool) -> Option<()> {
     });
     let request = wire::CreateAclsRequest { creations: creations.collect() };
     let answer = tool.ask(&request).await?;
-    tool.expect_codes("many rules", answer.results.iter().map(|of| of.error_code), &vec![OK; count])?;
+    tool.expect_codes("many ACLs", answer.results.iter().map(|of| of.error_code), &vec![OK; count])?;
     let principal_filter = Some(principal);
     let of_principal = wire::DescribeAclsRequest {
         resource_name_filter: None,
@@ -143,7 +147,7 @@ pub(super) async fn many_rules(tool: &mut Tool) -> Option<()> {
         vec![wire::DeleteAclsFilter { resource_name_filter: None, principal_filter, ..deletion("") }];
     let answer = tool.ask(&wire::DeleteAclsRequest { filters }).await?;
     tool.expect_codes(
-        "all rules of a principal",
+        "all ACLs of a principal",
         answer.filter_results.iter().map(|of| of.error_code),
         &[OK],
     )?;

@@ -1,6 +1,7 @@
-//! Work that is too large for a run with faults: a transaction over many partitions, and a throttled move of a replica.
+//! Work that is too large for a run with faults: a transaction over many partitions, and a throttled replica
+//! reassignment.
 //!
-//! Each has a topic of its own, which it deletes in the end.
+//! Each creates its own topic and deletes it at the end.
 
 use super::configs::{self, DELETE, SET};
 use super::topics::{assigned, deleted};
@@ -17,19 +18,22 @@ use highwater_protocol::{Uuid, messages as wire};
 use std::ops::Range;
 use std::time::Duration;
 
-/// A coordinator lets the partitions of a transaction join together once it has 16.
+/// The partitions that the large transaction writes first. Once a transaction has 16 partitions, the
+/// coordinator adds further partitions in batches.
 const FIRST_PARTITIONS: Range<i32> = 0..16;
 const LATER_PARTITIONS: Range<i32> = 16..20;
 
-/// As in Kafka, the fetch that passes the limit is served whole. So the first move is fast, and the second waits two seconds.
+/// The size of the record in each partition of the throttled reassignment. As in Kafka, the fetch that exceeds
+/// the throttle is served in full, so the first reassignment is fast and the second waits two seconds.
 const PARTITION_BYTES: usize = 32 << 10;
 const BYTES_PER_SECOND: &str = "16384";
 const SECOND_MOVE_TIME: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 
-/// Long enough for a healthy cluster to act on new metadata.
+/// A pause that is long enough for a healthy cluster to act on new metadata.
 const SETTLING_MS: u64 = 400;
 
-/// All partitions of a large transaction are known to its coordinator, and all get their marker.
+/// Commits a transaction over 20 partitions. Checks that the coordinator lists all of them and that each
+/// receives its commit marker.
 pub(super) async fn large_transaction(tool: &mut Tool) -> Option<()> {
     let topic = create(tool, "wide", LATER_PARTITIONS.end).await?;
     let outcome = transact(tool, &topic).await;
@@ -88,7 +92,8 @@ async fn expect_open_transactions(tool: &mut Tool, topic: &TopicInfo, producer_i
     Some(())
 }
 
-/// Asks ListOffsets for all partitions, as a reader of committed records.
+/// Checks that ListOffsets with `read_committed` returns the `expected` offset for `timestamp` in every
+/// partition.
 async fn expect_offsets(tool: &mut Tool, topic: &TopicInfo, timestamp: i64, expected: i64) -> Option<()> {
     let partitions = (0..topic.partitions).map(|partition_index| wire::ListOffsetsPartition {
         partition_index,
@@ -106,7 +111,8 @@ async fn expect_offsets(tool: &mut Tool, topic: &TopicInfo, timestamp: i64, expe
     Some(())
 }
 
-/// O64: a new replica copies no faster than the throttle of the leader or of its own broker allows, and not much slower.
+/// O64: checks that a new replica copies no faster than the leader's or the follower's throttle allows, and not
+/// much slower.
 pub(super) async fn throttled_move(tool: &mut Tool) -> Option<()> {
     let topic = create(tool, "moved", 2).await?;
     let target = tool.broker % tool.nodes() + 1;
@@ -126,13 +132,14 @@ async fn move_both(tool: &mut Tool, topic: &TopicInfo, target: i32) -> Option<()
     add_replica(tool, topic, 0, target).await?;
     let took = add_replica(tool, topic, 1, target).await?;
     if !SECOND_MOVE_TIME.contains(&took) {
-        let what = format_args!("a move that the throttle delays by two seconds takes {took:?}");
+        let what = format_args!("a reassignment that the throttle delays by two seconds took {took:?}");
         tool.client.world.history().complain("O64", what);
     }
     expect_nearest_replica(tool, topic, target).await
 }
 
-/// Returns how long the move took, or how long it was waited for.
+/// Adds a replica on broker `target` and waits for the reassignment. Returns the time until it completed or
+/// until the wait timed out.
 async fn add_replica(
     tool: &mut Tool,
     topic: &TopicInfo,
@@ -145,10 +152,10 @@ async fn add_replica(
     let answer = tool
         .ask(&wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() })
         .await?;
-    tool.expect_codes("a move", [answer.error_code], &[OK])?;
+    tool.expect_codes("a reassignment", [answer.error_code], &[OK])?;
     loop {
         let moves = tool.ask(&wire::ListPartitionReassignmentsRequest::default()).await?;
-        tool.expect_codes("the moves", [moves.error_code], &[OK])?;
+        tool.expect_codes("the list of reassignments", [moves.error_code], &[OK])?;
         let took = tool.client.world.now().since(began);
         if took >= SECOND_MOVE_TIME.end || moves.topics.iter().all(|moving| moving.name != topic.name) {
             return Some(took);
@@ -157,7 +164,7 @@ async fn add_replica(
     }
 }
 
-/// The leader sends a consumer to the follower in its rack (KIP-392).
+/// Checks that the leader redirects a consumer to the follower in the consumer's rack (KIP-392).
 async fn expect_nearest_replica(tool: &mut Tool, topic: &TopicInfo, follower: i32) -> Option<()> {
     let partition = wire::FetchPartition { partition_max_bytes: 1, ..Default::default() };
     let topics =
@@ -169,7 +176,7 @@ async fn expect_nearest_replica(tool: &mut Tool, topic: &TopicInfo, follower: i3
     tool.expect("the nearest replica", data.preferred_read_replica, expected)
 }
 
-/// Creates a topic that has its only replicas on the broker of this round.
+/// Creates a topic whose only replicas are on the current round's broker.
 async fn create(tool: &mut Tool, suffix: &str, partitions: i32) -> Option<TopicInfo> {
     let name = format!("{}-{suffix}", tool.name);
     let brokers = [tool.broker];
@@ -178,14 +185,14 @@ async fn create(tool: &mut Tool, suffix: &str, partitions: i32) -> Option<TopicI
         .map(|(name, value)| wire::CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
     let topic = wire::CreatableTopic { configs: configs.into(), ..assigned(name.clone(), &replicas) };
     let request = wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, validate_only: false };
-    // Version 7 gives the id.
+    // The response contains the topic id from version 7 on.
     let created = tool.ask_in(&request, 7, i16::MAX).await?.topics.pop()?;
     tool.expect_codes("a topic on one broker", [created.error_code], &[OK])?;
     tool.client.rest(SETTLING_MS, SETTLING_MS).await;
     Some(TopicInfo { name, id: created.topic_id, partitions })
 }
 
-/// Writes one record to each of these partitions, in one request.
+/// Writes one record to each of `partitions`, in a single request.
 async fn write(
     tool: &mut Tool,
     topic: &TopicInfo,
@@ -212,7 +219,7 @@ async fn write(
             partition_data,
         }],
     };
-    // From version 12 on, a write adds its partition to the transaction.
+    // From version 12 on, a Produce request implicitly adds its partitions to the transaction.
     let answers = tool.ask_in(&request, 12, i16::MAX).await?.responses.pop()?.partition_responses;
     tool.expect_codes("a write", answers.iter().map(|answer| answer.error_code), &vec![OK; partitions.len()])
 }

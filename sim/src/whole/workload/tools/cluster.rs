@@ -1,4 +1,4 @@
-//! Asks about the cluster, its quorum and its logs, and for changes of them that cannot be made.
+//! Describes the cluster, its quorum and its logs, and requests changes to them that must be rejected.
 
 use super::{NO_BROKER, NO_TOPIC, OK, Tool, codes};
 use crate::whole::client::node_host;
@@ -15,7 +15,8 @@ use highwater_protocol::{Uuid, messages as wire};
 pub(super) const UPGRADE: i8 = 1;
 pub(super) const SAFE_DOWNGRADE: i8 = 2;
 
-/// What the answers about brokers, topics and groups must have, however far the broker is behind.
+/// Describes brokers, topics and groups, and checks the properties that hold however far the broker's metadata
+/// lags.
 pub(super) async fn describe(tool: &mut Tool) -> Option<()> {
     let mut request = wire::DescribeClusterRequest {
         include_cluster_authorized_operations: true,
@@ -24,7 +25,8 @@ pub(super) async fn describe(tool: &mut Tool) -> Option<()> {
     };
     let mut answer = tool.ask_in(&request, 2, i16::MAX).await?;
     if answer.brokers.len() < tool.nodes() as usize {
-        // A broker that is starting answers this for its operator, from metadata that may be empty. It answers no other form.
+        // A broker that is still starting answers only this form of the request, for its operator, from
+        // metadata that may be empty.
         let of_clients = wire::DescribeClusterRequest { include_fenced_brokers: false, ..request };
         tool.ask_in(&of_clients, 2, i16::MAX).await?;
         answer = tool.ask_in(&request, 2, i16::MAX).await?;
@@ -103,7 +105,8 @@ pub(super) fn feature(name: &str, level: i16, upgrade_type: i8) -> wire::Feature
     wire::FeatureUpdateKey { feature: name.into(), max_version_level: level, allow_downgrade, upgrade_type }
 }
 
-/// The controller refuses a request with one wrong update as a whole.
+/// Checks that the controller rejects an entire UpdateFeatures request if one update is invalid, and rejects
+/// unregistering an unknown broker.
 pub(super) async fn refused_features(tool: &mut Tool) -> Option<()> {
     let good = feature("group.version", 1, UPGRADE);
     for (bad, code) in [
@@ -125,7 +128,7 @@ pub(super) async fn refused_features(tool: &mut Tool) -> Option<()> {
     tool.expect_codes("the removal of an unknown broker", [answer.error_code], &[BrokerIdNotRegistered])
 }
 
-/// Describes the quorum, and names voters that it cannot add or remove.
+/// Describes the quorum, and checks that invalid requests to add or remove voters are rejected.
 pub(super) async fn refused_voters(tool: &mut Tool) -> Option<()> {
     let topics = [METADATA_TOPIC, NO_TOPIC].map(|name| wire::DescribeQuorumRequestTopicData {
         topic_name: name.into(),
@@ -161,7 +164,8 @@ pub(super) async fn refused_voters(tool: &mut Tool) -> Option<()> {
     add_absent_voter(tool, disk).await
 }
 
-/// The quorum waits for a new voter to catch up, and gives up one that never fetches.
+/// Checks that adding a voter that does not exist fails. The quorum waits for a new voter to catch up, and
+/// gives up if it never fetches.
 async fn add_absent_voter(tool: &mut Tool, voter_directory_id: Uuid) -> Option<()> {
     let listeners = [PEER_LISTENER, "OTHER"].map(|name| wire::Listener {
         name: name.into(),
@@ -179,7 +183,8 @@ async fn add_absent_voter(tool: &mut Tool, voter_directory_id: Uuid) -> Option<(
     tool.expect("a node that does not exist becomes a voter", answer.error_code == OK, false)
 }
 
-/// Asks a broker about the logs that it holds.
+/// Describes a broker's log directories, and checks that DescribeProducers and WriteTxnMarkers reject unknown
+/// partitions.
 pub(super) async fn describe_logs(tool: &mut Tool) -> Option<()> {
     let names = [tool.topic.name.clone(), NO_TOPIC.to_owned()];
     let named = names.clone().map(|topic| wire::DescribableLogDirTopic { topic, partitions: vec![0, 99] });
@@ -190,7 +195,7 @@ pub(super) async fn describe_logs(tool: &mut Tool) -> Option<()> {
     tool.expect("the number of log directories", answer.results.len(), 1)?;
     for topic in answer.results[0].topics.iter().filter(|_| is_filtered) {
         let is_wanted = topic.partitions.iter().all(|of| topic.name == names[0] && of.partition_index == 0);
-        tool.expect(&format!("{topic:?} was asked for"), is_wanted, true)?;
+        tool.expect(&format!("{topic:?} was requested"), is_wanted, true)?;
     }
 
     let topics = [NO_TOPIC, "no spaces"].map(|name| wire::DescribeProducersRequestTopicRequest {

@@ -1,4 +1,4 @@
-//! Changes the settings of topics, groups, brokers and subscriptions to metrics, and reads them back.
+//! Changes the configs of topics, groups, brokers and client metrics subscriptions, and reads them back.
 
 use super::{NO_TOPIC, OK, Tool, split};
 use highwater_core::metadata::resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
@@ -10,23 +10,23 @@ use highwater_protocol::messages as wire;
 
 const BROKER_LOGGER: i8 = 8;
 
-/// The operations of IncrementalAlterConfigs.
+/// The SET operation of IncrementalAlterConfigs. The other operation codes follow.
 pub(super) const SET: i8 = 0;
 pub(super) const DELETE: i8 = 1;
 pub(super) const APPEND: i8 = 2;
 pub(super) const SUBTRACT: i8 = 3;
 
-/// Kafka's numbers for where a value comes from.
+/// Kafka's `ConfigSource` code for a value that is set on the topic. The codes of the other sources follow.
 pub(super) const FROM_TOPIC: i8 = 1;
 const FROM_BROKER: i8 = 2;
 const FROM_ALL_BROKERS: i8 = 3;
 pub(super) const FROM_SUBSCRIPTION: i8 = 7;
 pub(super) const FROM_GROUP: i8 = 8;
 
-/// The type and the name of what has settings.
+/// The type and name of a resource that has configs.
 type Resource<'a> = (i8, &'a str);
 
-/// An operation, the name of a setting and a value.
+/// One item of IncrementalAlterConfigs: the operation, the config name and the value.
 type Change<'a> = (i8, &'a str, Option<&'a str>);
 
 fn changed(
@@ -56,7 +56,7 @@ fn replaced(
     wire::AlterConfigsResource { resource_type, resource_name: name.into(), configs: configs.collect() }
 }
 
-/// Changes single settings of one resource.
+/// Applies `changes` to one resource with IncrementalAlterConfigs, and expects success.
 pub(super) async fn change(tool: &mut Tool, resource: Resource<'_>, changes: &[Change<'_>]) -> Option<()> {
     let request = wire::IncrementalAlterConfigsRequest {
         resources: vec![changed(resource, changes)],
@@ -66,7 +66,7 @@ pub(super) async fn change(tool: &mut Tool, resource: Resource<'_>, changes: &[C
     tool.expect_codes(&format!("{changes:?}"), answer.responses.iter().map(|of| of.error_code), &[OK])
 }
 
-/// Compares those settings of a resource that come from `source`, in the order of their names.
+/// Checks that the resource's configs from `source`, sorted by name, equal `expected`.
 pub(super) async fn expect_settings(
     tool: &mut Tool,
     resource: Resource<'_>,
@@ -97,7 +97,7 @@ pub(super) async fn expect_settings(
     tool.expect(&format!("the settings of {resource:?}"), found, expected)
 }
 
-/// Changes the settings of a topic that has none.
+/// Changes the configs of a topic and reads them back. The topic must have no config overrides yet.
 pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
     let topic = (TOPIC, name);
     change(
@@ -112,7 +112,8 @@ pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
         .await?;
     expect_settings(tool, topic, FROM_TOPIC, &[("cleanup.policy", "delete")]).await?;
 
-    // AlterConfigs removes what it does not name. The topic is empty, so an unclean election would lose nothing.
+    // AlterConfigs removes every config that the request omits. The topic is empty, so an unclean election
+    // would lose nothing.
     let settings = [("flush.ms", Some("500")), ("unclean.leader.election.enable", Some("false"))];
     let validate_only = tool.client.rng.happens(300);
     let resources =
@@ -130,7 +131,7 @@ pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
     expect_settings(tool, topic, FROM_TOPIC, expected).await
 }
 
-/// A group and a subscription have the same name, and keep their settings apart.
+/// Checks that a group and a client metrics subscription with the same name have separate configs.
 pub(super) async fn of_group_and_subscription(tool: &mut Tool) -> Option<()> {
     let name = tool.name.clone();
     let (group, subscription) = ((GROUP, &*name), (CLIENT_METRICS, &*name));
@@ -153,7 +154,7 @@ pub(super) async fn of_group_and_subscription(tool: &mut Tool) -> Option<()> {
     expect_listed(tool, &[]).await
 }
 
-/// Compares the types under which ListConfigResources has the name of this round.
+/// Checks that ListConfigResources lists the current round's name under exactly the resource types in `types`.
 async fn expect_listed(tool: &mut Tool, types: &[i8]) -> Option<()> {
     let resource_types = tool.client.rng.pick(&[Vec::new(), vec![GROUP, CLIENT_METRICS]]).clone();
     let version = tool.client.rng.within(0, 1) as i16;
@@ -166,7 +167,8 @@ async fn expect_listed(tool: &mut Tool, types: &[i8]) -> Option<()> {
     tool.expect("the listed types", found, expected.collect::<Vec<i8>>())
 }
 
-/// Changes a default of all topics, for all brokers and for one. At the end of the run every replica must follow it.
+/// Changes a topic default, either cluster-wide or for one broker, and reads it back. At the end of the run
+/// every replica must use the current default.
 pub(super) async fn of_brokers(tool: &mut Tool) -> Option<()> {
     const SETTING: &str = "log.index.interval.bytes";
     let broker = tool.broker.to_string();
@@ -222,7 +224,8 @@ fn bad_changes(tool: &Tool) -> Vec<(wire::IncrementalAlterConfigsRequestResource
     ]
 }
 
-/// The controller refuses each of these changes for its own reason, and so does the broker with these questions.
+/// Checks that the controller rejects invalid config changes, and the broker invalid config queries, each with
+/// the expected error.
 pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
     // A request may name each resource once.
     let twice = changed((GROUP, "twice"), &[]);
@@ -257,7 +260,7 @@ pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
         (asked(3, "1"), InvalidRequest),
     ]);
     let answer = tool.ask(&wire::DescribeConfigsRequest { resources, ..Default::default() }).await?;
-    tool.expect_codes("bad questions", answer.results.iter().map(|of| of.error_code), &expected)?;
+    tool.expect_codes("invalid queries", answer.results.iter().map(|of| of.error_code), &expected)?;
     let answer =
         tool.ask_in(&wire::ListConfigResourcesRequest { resource_types: vec![3] }, 1, i16::MAX).await?;
     tool.expect_codes("a list of an unknown type", [answer.error_code], &[UnsupportedVersion])

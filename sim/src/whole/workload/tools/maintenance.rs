@@ -1,4 +1,5 @@
-//! Changes that would disturb other clients. A tool makes them once those have ended, and the cluster is healthy.
+//! Changes that would disturb other clients. A tool makes them after those clients have stopped and the cluster
+//! is healthy.
 
 use super::cluster::{SAFE_DOWNGRADE, UPGRADE, feature};
 use super::configs::{self, DELETE, SET};
@@ -10,10 +11,11 @@ use std::time::Duration;
 
 const DRAINED: &str = "highwater.broker.drained";
 
-/// A few round trips and flushes. A follower that gets a record only when its parked fetch runs out needs up to 300 ms.
+/// The longest time in which a healthy quorum must commit a change: a few round trips and flushes. A follower
+/// that receives a record only when its parked fetch times out would need up to 300 ms.
 const COMMIT_MAX: Duration = Duration::from_millis(150);
 
-/// Times some changes, switches a feature off and on, sometimes does bulk work, and drains a broker.
+/// Checks the commit latency, disables and re-enables a feature, sometimes does bulk work, and drains a broker.
 pub async fn run(mut tool: Tool) -> Option<()> {
     tool.broker = tool.client.rng.within(1, tool.nodes() as u64) as i32;
     time_changes(&mut tool).await?;
@@ -26,7 +28,8 @@ pub async fn run(mut tool: Tool) -> Option<()> {
     drain(&mut tool).await
 }
 
-/// O64: the quorum commits a change at once. The faster of two changes counts, because an election may delay one.
+/// O64: checks that the quorum commits a change promptly. Only the faster of two changes counts, because an
+/// election may delay the other.
 async fn time_changes(tool: &mut Tool) -> Option<()> {
     let name = tool.name.clone();
     let mut fastest = Duration::MAX;
@@ -68,11 +71,12 @@ async fn change_feature(tool: &mut Tool) -> Option<()> {
     Some(())
 }
 
-/// A drained broker leads nothing that another replica can lead, and gets no new replicas.
+/// Drains a broker, then checks that it leads no partition that another replica could lead and receives no new
+/// replicas.
 async fn drain(tool: &mut Tool) -> Option<()> {
     let (drained, name) = (tool.broker, tool.broker.to_string());
     configs::change(tool, (BROKER, &name), &[(SET, DRAINED, Some("true"))]).await?;
-    // An election of the preferred leaders gives it nothing back.
+    // A preferred leader election must not return any leadership to the drained broker.
     let election = wire::ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms: 2000 };
     tool.ask(&election).await?;
     let request =

@@ -1,7 +1,8 @@
-//! The requests that only tools send, with checks of their answers (O63).
+//! Sends the requests that only admin tools send, and checks their responses (O63).
 //!
-//! A tool works in rounds. Each round talks to one broker, where it must read what it has just written, and uses names of its own,
-//! so that a request that arrives late disturbs no later round. A round ends at the first answer that is missing or says "try again".
+//! A tool works in rounds. Each round talks to one broker, from which it must be able to read its own writes.
+//! Each round also uses its own resource names, so that a delayed request cannot disturb a later round. A round
+//! ends at the first response that is missing or has a retriable error.
 
 mod acls;
 mod bulk;
@@ -24,7 +25,7 @@ use std::fmt::Debug;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// The settings of the nodes, beside those of [`super::guarded`].
+/// The node settings that the security rounds need, in addition to those of [`super::guarded`].
 pub const SECURITY_CONFIG: [(&str, &str); 6] = [
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER"),
     (
@@ -36,7 +37,7 @@ pub const SECURITY_CONFIG: [(&str, &str); 6] = [
         "SCRAM-SHA-256=[name=carol,password=\"password\"]; \
          SCRAM-SHA-256=[name=gus,iterations=8192,salt=c2FsdA==,saltedpassword=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=]",
     ),
-    // A simulated node has no verifier of tokens, so nothing is fetched from there.
+    // A simulated node has no token verifier, so it never fetches this URL.
     ("sasl.oauthbearer.jwks.endpoint.url", "file:///keys.json"),
     ("delegation.token.secret.key", "secret"),
     ("delegation.token.expiry.time.ms", "60000"),
@@ -44,13 +45,13 @@ pub const SECURITY_CONFIG: [(&str, &str); 6] = [
 
 const OK: ErrorCode = ErrorCode::None;
 
-/// The id of a broker that no cluster has.
+/// A broker id that does not exist in any simulated cluster.
 const NO_BROKER: i32 = 99;
 
-/// The name of a topic that no cluster has.
+/// A topic name that does not exist in any simulated cluster.
 const NO_TOPIC: &str = "not-there";
 
-/// After these errors nobody knows whether a request took effect.
+/// Retriable errors, after which the client cannot know whether its request took effect.
 const RETRIABLE: [ErrorCode; 8] = [
     ErrorCode::LeaderNotAvailable,
     ErrorCode::NotController,
@@ -62,7 +63,8 @@ const RETRIABLE: [ErrorCode; 8] = [
     ErrorCode::CoordinatorLoadInProgress,
 ];
 
-/// A broker forwards a request again if the controller's answer is lost. These requests get another answer the second time.
+/// APIs whose response differs when a request is executed twice. This happens when the controller's reply is
+/// lost and the broker forwards the request again.
 const NOT_REPEATABLE: [ApiKey; 5] = [
     ApiKey::CreateTopics,
     ApiKey::CreatePartitions,
@@ -71,13 +73,14 @@ const NOT_REPEATABLE: [ApiKey; 5] = [
     ApiKey::AlterUserScramCredentials,
 ];
 
-/// A broker waits so long before it forwards a request again.
+/// How long a broker waits before it forwards a request to the controller again.
 const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
-/// A broker waits so long for the metadata of a change that it has forwarded. Then it answers without them, and its next answers
-/// may be old.
+/// How long a broker waits for its metadata to reflect a change that it forwarded. After this timeout it
+/// responds anyway, and its next responses may be stale.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// One round of requests and checks. It returns `None` if it ends early.
 type Round = for<'a> fn(&'a mut Tool) -> Pin<Box<dyn Future<Output = Option<()>> + Send + 'a>>;
 
 const ROUNDS: [Round; 13] = [
@@ -96,7 +99,7 @@ const ROUNDS: [Round; 13] = [
     |tool| Box::pin(cluster::describe_logs(tool)),
 ];
 
-/// These need an authorizer and a listener with SASL.
+/// The rounds that need an authorizer and a SASL listener.
 const SECURITY_ROUNDS: [Round; 6] = [
     |tool| Box::pin(users::refused_logins(tool)),
     |tool| Box::pin(acls::many_rules(tool)),
@@ -106,11 +109,11 @@ const SECURITY_ROUNDS: [Round; 6] = [
     |tool| Box::pin(tokens::life_of_a_token(tool)),
 ];
 
-/// The rounds of a second tool.
+/// The edge-case rounds, which a second tool runs.
 const EDGE_ROUNDS: [Round; 2] =
     [|tool| Box::pin(repeats::of_a_topic(tool)), |tool| Box::pin(producer_ids::more_than_a_block(tool))];
 
-/// These need the settings of [`SECURITY_CONFIG`].
+/// The edge-case rounds that need the settings in [`SECURITY_CONFIG`].
 const EDGE_SECURITY_ROUNDS: [Round; 4] = [
     |tool| Box::pin(revocation::of_a_user(tool)),
     |tool| Box::pin(repeats::of_a_rule_and_a_user(tool)),
@@ -118,42 +121,44 @@ const EDGE_SECURITY_ROUNDS: [Round; 4] = [
     |tool| Box::pin(namesakes::one_name_for_all(tool)),
 ];
 
-/// A client that sends what administrators' tools send.
+/// A simulated client that sends the requests of admin tools and checks the responses.
 #[derive(Debug)]
 pub struct Tool {
     client: Client,
-    /// A topic that other clients work on, and that is never deleted.
+    /// A topic that other clients use and that is never deleted.
     topic: TopicInfo,
-    /// The broker of this round.
+    /// The id of the broker to which the current round sends its requests.
     broker: i32,
-    /// What this round calls the things that it creates.
+    /// The name that the current round gives to the topics, users and other resources that it creates.
     name: String,
-    /// A change of the brokers' settings got no answer. It may still take effect, at any time.
+    /// Whether a change of the broker configs went unanswered. Such a change may still take effect at any time.
     has_open_change: bool,
-    /// The last answer may be that to a repetition of its request.
+    /// Whether the broker may have forwarded the last request twice, so that the response may be that of the
+    /// second execution.
     may_be_repeated: bool,
 }
 
 impl Tool {
-    /// A tool that has not asked anything.
+    /// Creates a tool. `topic` must be a topic that is never deleted.
     pub fn new(client: Client, topic: TopicInfo) -> Self {
         let name = client.name.clone();
         Self { name, client, topic, broker: 1, has_open_change: false, may_be_repeated: false }
     }
 
-    /// Works until the run stops.
+    /// Runs the regular rounds, and the security rounds if `has_security` is set, until the run stops.
     pub async fn run(self, has_security: bool) {
         let of_security: &[Round] = if has_security { &SECURITY_ROUNDS } else { &[] };
         self.take_turns([&ROUNDS, of_security].concat()).await;
     }
 
-    /// Repeats changes, gives one name to many things, and removes users that are at work, until the run stops.
+    /// Runs the edge-case rounds until the run stops. They repeat changes, give many resources the same name,
+    /// and remove users that are connected.
     pub async fn run_edge_cases(self, has_security: bool) {
         let of_security: &[Round] = if has_security { &EDGE_SECURITY_ROUNDS } else { &[] };
         self.take_turns([&EDGE_ROUNDS, of_security].concat()).await;
     }
 
-    /// Takes the rounds in turn, so that a short run has many kinds.
+    /// Cycles through `rounds` from a random start, so that even a short run covers many kinds of round.
     async fn take_turns(mut self, rounds: Vec<Round>) {
         let mut number = self.client.rng.below(rounds.len() as u64) as usize;
         while !self.client.world.is_stopping() {
@@ -170,12 +175,13 @@ impl Tool {
         self.client.world.hosts.len() as i32
     }
 
-    /// Asks the broker of this round, in any version.
+    /// Sends a request to the current round's broker, in a random version.
     async fn ask<R: Request<Response: Send> + Sync>(&mut self, request: &R) -> Option<R::Response> {
         self.ask_in(request, 0, i16::MAX).await
     }
 
-    /// Asks the broker of this round, in one of these versions.
+    /// Sends a request to the current round's broker, in a random version between `min` and `max`. Returns
+    /// `None` if no response arrives, or if it took so long that the broker's metadata may lack the change.
     async fn ask_in<R: Request<Response: Send> + Sync>(
         &mut self,
         request: &R,
@@ -193,7 +199,8 @@ impl Tool {
         answer.filter(|_| !may_lack_change)
     }
 
-    /// Complains unless an answer is the expected one.
+    /// Returns `None` if `actual` differs from `expected`. A difference is reported as a violation (O63),
+    /// unless the broker may have forwarded the request twice.
     fn expect<T: PartialEq<E> + Debug, E: Debug>(&self, what: &str, found: T, expected: E) -> Option<()> {
         if found == expected {
             return Some(());
@@ -208,7 +215,8 @@ impl Tool {
         None
     }
 
-    /// Compares the error codes of an answer, unless one of them says to try again.
+    /// Checks the error codes of a response against `expected`. Returns `None` without a violation if one of
+    /// the codes is retriable.
     fn expect_codes(
         &self,
         what: &str,
@@ -224,12 +232,12 @@ impl Tool {
     }
 }
 
-/// Splits a table into the items of a request and the error codes that they must get.
+/// Splits a table of test cases into the items of a request and their expected error codes.
 fn split<T>(table: impl IntoIterator<Item = (T, ErrorCode)>) -> (Vec<T>, Vec<ErrorCode>) {
     table.into_iter().unzip()
 }
 
-/// The error of a whole answer if it has one, else those of its items.
+/// Returns the top-level error of a response if there is one, and otherwise the error codes of its items.
 fn codes(whole: ErrorCode, items: impl Iterator<Item = ErrorCode>) -> Vec<ErrorCode> {
     if whole.is_error() { vec![whole] } else { items.collect() }
 }

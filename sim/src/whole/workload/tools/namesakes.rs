@@ -1,4 +1,5 @@
-//! Gives one name to things of all kinds, and removes them one by one. Each removal must leave all the others as they were.
+//! Gives the same name to resources of all kinds and removes them one by one. Each removal must leave all other
+//! resources unchanged.
 
 use super::configs::{self, DELETE, FROM_GROUP, FROM_SUBSCRIPTION, FROM_TOPIC, SET};
 use super::{OK, Tool, acls, quotas, repeats, topics, users};
@@ -8,10 +9,10 @@ use highwater_core::security::scram::Hash;
 use highwater_core::security::{Pattern, Permission, ResourceType};
 use highwater_protocol::{Uuid, messages as wire};
 
-/// What has the name of the round.
+/// A kind of resource that is created under the current round's name.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Thing {
-    /// With one setting.
+    /// A topic with one config override.
     Topic,
     Settings {
         resource_type: i8,
@@ -48,7 +49,8 @@ const THINGS: [Thing; 9] = [
     Thing::User,
 ];
 
-/// See the [module](self).
+/// Creates all kinds of resources under one name, removes them in random order, and checks all of them after
+/// each removal.
 pub(super) async fn one_name_for_all(tool: &mut Tool) -> Option<()> {
     let topic_id = repeats::create_topic(tool).await?;
     for thing in THINGS {
@@ -68,7 +70,8 @@ pub(super) async fn one_name_for_all(tool: &mut Tool) -> Option<()> {
     }
 }
 
-/// The user of this name may fetch a byte a second. That does not hold for a client id of this name.
+/// Checks that the quota of the user with the round's name, one fetched byte per second, does not apply to a
+/// client id with that name.
 async fn fetch_under_the_name(tool: &mut Tool) -> Option<()> {
     let mut client = Client::new(&tool.client.world, tool.client.rng.fork(), tool.name.clone());
     let partitions = vec![wire::FetchPartition { partition_max_bytes: 1000, ..Default::default() }];

@@ -1,15 +1,15 @@
-//! Takes more producer ids from a broker than one block has. No id may come twice.
+//! Requests more producer ids from a broker than one block contains, and checks that no id is assigned twice.
 
 use super::Tool;
 use crate::whole::client::{BROKER_PORT, node_host};
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
 
-/// A block has 1,000 ids.
+/// The number of bursts of InitProducerId requests. Together they exceed one block of 1,000 producer ids.
 const BURSTS: usize = 11;
 const REQUESTS_PER_BURST: usize = 100;
 
-/// See the [module](self).
+/// O63: requests more than one block of producer ids from the round's broker, and reports any duplicate.
 pub(super) async fn more_than_a_block(tool: &Tool) -> Option<()> {
     let connection = tool.client.connect(&node_host(tool.broker), BROKER_PORT).await.ok()?;
     let request = wire::InitProducerIdRequest {

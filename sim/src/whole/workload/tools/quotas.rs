@@ -1,4 +1,5 @@
-//! Sets, finds and removes quotas of clients that do not exist, so that no other workload is throttled.
+//! Sets, describes and removes quotas. The quotas apply to clients that do not exist, so that no other workload
+//! is throttled.
 
 use super::{OK, Tool, split};
 use highwater_protocol::ErrorCode::{InvalidRequest, UnsupportedVersion};
@@ -13,15 +14,15 @@ pub(super) const FETCHED: &str = "consumer_byte_rate";
 const SHARE_OF_TIME: &str = "request_percentage";
 const CONNECTIONS: &str = "connection_creation_rate";
 
-/// How a filter matches a name.
+/// The DescribeClientQuotas match type for an exact entity name. The other match types follow.
 pub(super) const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
-/// Types with names; no name stands for the default.
+/// A quota entity as pairs of entity type and name. A name of `None` denotes the default entity of its type.
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
 
-/// A quota without a value is removed.
+/// Builds an AlterClientQuotas entry for `entity`. A quota whose value is `None` is removed.
 pub(super) fn entry(
     entity: Entity<'_>,
     quotas: &[(&str, Option<f64>)],
@@ -50,7 +51,7 @@ pub(super) fn filter(
     wire::DescribeClientQuotasRequest { components: components.collect(), strict }
 }
 
-/// Compares the values that a filter finds, in rising order.
+/// Checks that the quota values that match `filter`, in ascending order, equal `expected`.
 pub(super) async fn expect_values(
     tool: &mut Tool,
     filter: &wire::DescribeClientQuotasRequest,
@@ -74,7 +75,8 @@ pub(super) async fn alter(
     tool.expect_codes("new quotas", answer.entries.iter().map(|of| of.error_code), &vec![OK; entries.len()])
 }
 
-/// One user has quotas by itself, with one client id, and with the default client id.
+/// Sets, describes and removes quotas for three entities: a user alone, the user with one client id, and the
+/// user with the default client id.
 pub(super) async fn set_and_remove(tool: &mut Tool) -> Option<()> {
     let name = tool.name.clone();
     let user = (USER, Some(&*name));
@@ -92,7 +94,7 @@ pub(super) async fn set_and_remove(tool: &mut Tool) -> Option<()> {
     expect_values(tool, &filter(&[of_user], true), &[12.5, 1000.0]).await?;
     expect_values(tool, &filter(&[of_user, (CLIENT, DEFAULT, None)], true), &[3000.0]).await?;
     expect_values(tool, &filter(&[of_user, (CLIENT, ANY, None)], false), &[2000.0, 3000.0]).await?;
-    // What a request leaves out stays as it is.
+    // Quotas that a request omits stay unchanged.
     alter(tool, &[entry(entities[0], &[(PRODUCED, None)])], false).await?;
     expect_values(tool, &filter(&[of_user], true), &[12.5]).await?;
     alter(tool, &entities.map(|entity| entry(entity, &[(FETCHED, None), (SHARE_OF_TIME, None)])), false)
@@ -100,7 +102,7 @@ pub(super) async fn set_and_remove(tool: &mut Tool) -> Option<()> {
     expect_values(tool, &filter(&[of_user], false), &[]).await
 }
 
-/// The controller refuses each of these quotas, and the broker each of these filters.
+/// Checks that the controller rejects invalid quotas and that the broker rejects invalid quota filters.
 pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
     let rate = [(PRODUCED, Some(1000.0))];
     let of_user = |name, quotas: &[_]| entry(&[(USER, Some(name))], quotas);

@@ -1,5 +1,5 @@
-//! Sends each change twice, as a client or a forwarding broker does after a lost answer. The second execution must get the
-//! answer that the protocol has for it, and change nothing more.
+//! Sends each change twice, as a client or a forwarding broker does after a lost response. The second execution
+//! must return the response that the protocol specifies, and must change nothing further.
 
 use super::configs::{self, APPEND, FROM_TOPIC, SUBTRACT};
 use super::topics::{self, TIMEOUT_MS};
@@ -12,7 +12,8 @@ use highwater_protocol::ErrorCode::{
 };
 use highwater_protocol::{Request, Uuid, messages as wire};
 
-/// Sends a request that must succeed. If the broker may have forwarded it twice, it may get `again` instead, and nothing else.
+/// Sends a request that must succeed. If the broker may have forwarded it twice, `duplicate_code` is also
+/// accepted, but no other error.
 pub(super) async fn once<R: Request<Response: Send> + Sync>(
     tool: &mut Tool,
     request: &R,
@@ -26,7 +27,7 @@ pub(super) async fn once<R: Request<Response: Send> + Sync>(
     tool.expect_codes(R::KEY.name(), topics::with_running_brokers([code].into_iter())?, &[expected])
 }
 
-/// Sends a request that was carried out already.
+/// Resends a request that has already been executed, and expects the error `duplicate_code`.
 async fn once_more<R: Request<Response: Send> + Sync>(
     tool: &mut Tool,
     request: &R,
@@ -49,7 +50,7 @@ fn deletion(id: Uuid) -> wire::DeleteTopicsRequest {
     wire::DeleteTopicsRequest { topics, topic_names: Vec::new(), timeout_ms: TIMEOUT_MS }
 }
 
-/// Creates a topic with the name of this round and one partition, and returns its id.
+/// Creates a topic with one partition under the current round's name, and returns its id.
 pub(super) async fn create_topic(tool: &mut Tool) -> Option<Uuid> {
     let name = tool.name.clone();
     once(tool, &creation(&name), |answer| answer.topics[0].error_code, TopicAlreadyExists).await?;
@@ -62,7 +63,8 @@ pub(super) async fn delete_topic(tool: &mut Tool, id: Uuid) -> Option<()> {
     Some(())
 }
 
-/// A topic is created, grown, configured and deleted twice. The second deletion meets a new topic with its name.
+/// Sends the requests to create, expand, configure and delete a topic twice each. The second deletion must not
+/// affect a new topic with the same name.
 pub(super) async fn of_a_topic(tool: &mut Tool) -> Option<()> {
     let names = [tool.name.clone()];
     let id = create_topic(tool).await?;
@@ -92,7 +94,7 @@ pub(super) async fn of_a_topic(tool: &mut Tool) -> Option<()> {
     delete_topic(tool, new_id).await
 }
 
-/// A rule and a user are created twice, and one deletion removes each.
+/// Creates an ACL and a user twice each, and checks that a single deletion removes each of them.
 pub(super) async fn of_a_rule_and_a_user(tool: &mut Tool) -> Option<()> {
     let name = tool.name.clone();
     let creations = vec![acls::rule(&name, Pattern::Literal, "*", Permission::Allow)];

@@ -1,4 +1,5 @@
-//! O57: users and delegation tokens are removed while a connection uses them. It must get no further answer.
+//! O57: removes users and delegation tokens while connections use them. Such a connection must receive no
+//! further response.
 
 use super::users::{self, PASSWORD};
 use super::{OK, Tool, tokens};
@@ -13,7 +14,8 @@ async fn is_served(connection: &Connection) -> bool {
     connection.send(&request).await.is_ok()
 }
 
-/// The broker of this round has answered the removal.
+/// Reports a violation if the round's broker still serves `connection`. That broker must already have
+/// acknowledged the removal of the credential.
 async fn expect_ended(tool: &Tool, connection: &Connection, what: &str) {
     if is_served(connection).await {
         let complaint = format_args!("broker {} still serves {what} of {}", tool.broker, tool.name);
@@ -21,12 +23,13 @@ async fn expect_ended(tool: &Tool, connection: &Connection, what: &str) {
     }
 }
 
-/// A user loses the credential with which two connections have logged in. Then somebody else gets its name.
+/// Removes the credential with which two connections authenticated, then creates a new credential under the
+/// same user name. Neither connection may be served afterwards.
 pub(super) async fn of_a_user(tool: &mut Tool) -> Option<()> {
     let name = tool.name.clone();
     users::add(tool, users::with_password(&name, Hash::Sha256)).await?;
     if tool.client.rng.happens(500) {
-        // The user stays, with another mechanism.
+        // The user continues to exist with another mechanism.
         users::add(tool, users::upsertion(&name, Hash::Sha512)).await?;
     }
     let login = Login::Scram(Hash::Sha256, name.clone(), PASSWORD.into());
@@ -41,7 +44,8 @@ pub(super) async fn of_a_user(tool: &mut Tool) -> Option<()> {
     users::remove(tool, Hash::Sha256).await
 }
 
-/// A creation that is sent twice makes two tokens. One of them is removed twice while in use, and the other one stays.
+/// Sends the same creation request twice, which creates two tokens. Removes one token twice while a connection
+/// uses it, and checks that the other token remains.
 pub(super) async fn of_a_token(tool: &Tool) -> Option<()> {
     let ada = tokens::Session::begin(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
     let creation = tokens::creation(None, "User");
@@ -62,7 +66,7 @@ pub(super) async fn of_a_token(tool: &Tool) -> Option<()> {
     if tool.client.world.now().since(sent) >= super::APPLY_TIME_MAX {
         return None;
     }
-    // The broker may have forwarded the first one twice.
+    // The broker may have forwarded the first removal twice.
     let expected = if first == DelegationTokenNotFound { first } else { OK };
     tool.expect_codes("two removals of a token", [first, second], &[expected, DelegationTokenNotFound])?;
     expect_ended(tool, &connection, "a connection of the removed token").await;

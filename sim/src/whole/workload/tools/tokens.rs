@@ -1,4 +1,5 @@
-//! A user creates a delegation token, renews it, logs in with it, and comes back too late (O63, O64).
+//! A user creates a delegation token, renews it, authenticates with it, and tries again after it has expired
+//! (O63, O64).
 
 use super::users::PASSWORD;
 use super::{OK, REPEAT_AFTER, Tool};
@@ -11,12 +12,13 @@ use highwater_protocol::ErrorCode::{
 };
 use highwater_protocol::{Request, messages as wire};
 
-/// `delegation.token.expiry.time.ms`
+/// The value of `delegation.token.expiry.time.ms` on the simulated nodes.
 const PERIOD_MS: i64 = 60_000;
 
 const LIFETIME_MS: i64 = 90_000;
 
-/// A user's connection, for as long as no wall clock is set.
+/// An authenticated user's connection. Its responses count only as long as no node's wall clock has been
+/// changed.
 pub(super) struct Session {
     connection: Connection,
     clock_changes: u64,
@@ -28,7 +30,8 @@ impl Session {
         Some(Self { connection: tool.log_in(login).await?, clock_changes })
     }
 
-    /// A token ends by the wall clock, so an answer says nothing once a clock has jumped.
+    /// Returns `None` if a wall clock is wrong or has jumped since the session was opened. Tokens expire by the
+    /// wall clock, so responses cannot be checked after a jump.
     fn has_right_clocks(&self, tool: &Tool) -> Option<()> {
         (tool.client.world.history().clocks.changes_if_right()? == self.clock_changes).then_some(())
     }
@@ -56,7 +59,8 @@ pub(super) fn creation(owner: Option<&str>, renewer_type: &str) -> wire::CreateD
     }
 }
 
-/// Whether the user finds the token among those of these owners.
+/// Checks that DescribeDelegationToken, sent by `user` with the filter `owners`, lists the token `id` if and
+/// only if `expected` is true.
 pub(super) async fn expect_listed(
     tool: &Tool,
     user: &Session,
@@ -79,12 +83,13 @@ pub(super) async fn expect_listed(
     )
 }
 
-/// See the [module](self).
+/// Creates, lists, renews, uses and expires a delegation token, and checks that invalid or unauthorized
+/// requests are rejected.
 pub(super) async fn life_of_a_token(tool: &mut Tool) -> Option<()> {
     refuses_anonymous(tool).await?;
     let ada = Session::begin(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
     let answer = ada.ask(tool, &creation(None, "Group")).await?;
-    tool.expect_codes("a renewer that is no user", [answer.error_code], &[InvalidPrincipalType])?;
+    tool.expect_codes("a renewer that is not a user", [answer.error_code], &[InvalidPrincipalType])?;
     let answer = ada.ask(tool, &creation(Some("carol"), "User")).await?;
     tool.expect_codes(
         "a token for another user",
@@ -96,7 +101,7 @@ pub(super) async fn life_of_a_token(tool: &mut Tool) -> Option<()> {
     tool.expect_codes("a new token", [token.error_code], &[OK])?;
     let ends = [token.expiry_timestamp_ms, token.max_timestamp_ms].map(|end| end - token.issue_timestamp_ms);
     tool.expect(
-        "the owner and the ends of a token",
+        "the owner and the lifetimes of a token",
         (&*token.principal_name, ends),
         ("ada", [PERIOD_MS, LIFETIME_MS]),
     )?;
@@ -128,16 +133,16 @@ async fn use_and_end(
     let login = Login::DelegationToken(Hash::Sha256, token.token_id.clone(), password.as_str().into());
     let is_let_in = tool.is_let_in(&login).await?;
     ada.has_right_clocks(tool)?;
-    tool.expect("a valid token is let in", is_let_in, true)?;
+    tool.expect("a valid token authenticates", is_let_in, true)?;
 
-    // With a negative time the token goes at once.
+    // A negative period removes the token immediately.
     let expiry_time_period_ms = *tool.client.rng.pick(&[-1, 100, 100]);
     let ending = wire::ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms };
     let sent = tool.client.world.now();
     let answer = ada.ask(tool, &ending).await?;
-    // A repetition of the request does not find the token.
+    // If the broker forwards the request twice, the second execution does not find the token.
     tool.may_be_repeated = tool.client.world.now().since(sent) >= REPEAT_AFTER;
-    tool.expect_codes("the end of a token", [answer.error_code], &[OK])?;
+    tool.expect_codes("the expiry of a token", [answer.error_code], &[OK])?;
     tool.client.rest(150, 150).await;
     let is_let_in = tool.is_let_in(&login).await?;
     ada.has_right_clocks(tool)?;
@@ -151,13 +156,13 @@ async fn use_and_end(
     let answer = ada
         .ask(tool, &wire::RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: -1 })
         .await?;
-    // The creation of any token removes those that have expired.
+    // Creating any token removes the expired tokens.
     let is_gone = expiry_time_period_ms < 0 || answer.error_code == DelegationTokenNotFound;
     let expected = if is_gone { DelegationTokenNotFound } else { DelegationTokenExpired };
     tool.expect_codes("a late renewal", [answer.error_code], &[expected])
 }
 
-/// A client that has not logged in has nothing to do with tokens.
+/// Checks that every delegation token request from an unauthenticated client is rejected.
 async fn refuses_anonymous(tool: &mut Tool) -> Option<()> {
     let hmac = bytes::Bytes::from_static(b"guess");
     let owner =
@@ -172,5 +177,5 @@ async fn refuses_anonymous(tool: &mut Tool) -> Option<()> {
         tool.ask(&wire::ExpireDelegationTokenRequest { hmac, expiry_time_period_ms: 1000 }).await?.error_code,
         tool.ask(&wire::DescribeDelegationTokenRequest { owners }).await?.error_code,
     ];
-    tool.expect_codes("tokens without a login", found, &[DelegationTokenRequestNotAllowed; 4])
+    tool.expect_codes("token requests without authentication", found, &[DelegationTokenRequestNotAllowed; 4])
 }

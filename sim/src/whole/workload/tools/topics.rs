@@ -1,4 +1,4 @@
-//! Creates, grows, moves and deletes topics, several in one request.
+//! Creates topics, adds partitions, reassigns replicas and deletes topics, with several topics in each request.
 
 use super::{NO_BROKER, NO_TOPIC, OK, Tool, codes, configs, split};
 use highwater_core::metadata::METADATA_TOPIC;
@@ -37,7 +37,7 @@ pub(super) fn deleted(name: Option<&str>, topic_id: Uuid) -> wire::DeleteTopicSt
     wire::DeleteTopicState { name: name.map(str::to_owned), topic_id }
 }
 
-/// The controller refuses each of these topics for its own reason.
+/// Checks that the controller rejects each of many invalid topics with the expected error.
 pub(super) async fn refused_creations(tool: &mut Tool) -> Option<()> {
     let name = |suffix: &str| format!("{}-{suffix}", tool.name);
     let (mut topics, expected) = split([
@@ -68,7 +68,7 @@ pub(super) async fn refused_creations(tool: &mut Tool) -> Option<()> {
         (assigned(name("stranger"), &[(0, &[NO_BROKER])]), InvalidReplicaAssignment),
         (assigned(name("double"), &[(0, &[1, 1])]), InvalidReplicaAssignment),
     ]);
-    // A topic that is named twice gets one answer.
+    // A topic that appears twice in the request gets a single result.
     topics.push(topics[0].clone());
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).take(expected.len()).collect();
     let answer =
@@ -76,7 +76,7 @@ pub(super) async fn refused_creations(tool: &mut Tool) -> Option<()> {
     let code_of = |name: &String| Some(answer.topics.iter().find(|topic| topic.name == *name)?.error_code);
     tool.expect_codes("bad topics", names.iter().filter_map(code_of), &expected)?;
 
-    // A request that is too large is refused as a whole.
+    // A request with too many partitions is rejected entirely.
     let topics = vec![placed(tool.name.clone(), 1, 1), placed(format!("{}-huge", tool.name), 100_001, 1)];
     let answer =
         tool.ask(&wire::CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false }).await?;
@@ -84,14 +84,15 @@ pub(super) async fn refused_creations(tool: &mut Tool) -> Option<()> {
     tool.expect_codes("too many partitions", found, &[ErrorCode::PolicyViolation; 2])
 }
 
-/// Creates two topics at once, gives them more partitions and other settings, and deletes them. Dry runs change nothing.
+/// Creates two topics in one request, adds partitions, changes their configs and deletes them. Also checks that
+/// dry runs change nothing.
 pub(super) async fn life_of_two_topics(tool: &mut Tool) -> Option<()> {
     let names = [format!("{}.a", tool.name), format!("{}.b", tool.name)];
     let brokers: Vec<i32> = (1..=tool.nodes().min(3)).collect();
     let topics =
         vec![placed(names[0].clone(), -1, -1), assigned(names[1].clone(), &[(1, &brokers), (0, &brokers)])];
     let mut request = wire::CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: true };
-    // The first name collides with this one in metrics.
+    // This name collides with the first one, because metric names do not distinguish `.` from `_`.
     request.topics.push(placed(format!("{}_a", tool.name), -1, -1));
     let expected = [OK, OK, InvalidTopicException];
     let answer = tool.ask(&request).await?;
@@ -126,7 +127,8 @@ pub(super) async fn life_of_two_topics(tool: &mut Tool) -> Option<()> {
     expect_partitions(tool, &names, &[]).await.map(drop)
 }
 
-/// The codes, unless one says that a new partition had no running broker.
+/// Collects the error codes. Returns `None` if one of them indicates that too few brokers were running to place
+/// a new partition.
 pub(super) fn with_running_brokers(codes: impl Iterator<Item = ErrorCode>) -> Option<Vec<ErrorCode>> {
     let codes: Vec<ErrorCode> = codes.collect();
     let lacks_brokers =
@@ -134,7 +136,8 @@ pub(super) fn with_running_brokers(codes: impl Iterator<Item = ErrorCode>) -> Op
     (!lacks_brokers).then_some(codes)
 }
 
-/// Reads the partitions of the topics page by page, compares their numbers, and returns the ids of the topics.
+/// Pages through DescribeTopicPartitions for `names`, checks the partition counts against `counts`, and returns
+/// the topic ids.
 pub(super) async fn expect_partitions(
     tool: &mut Tool,
     names: &[String],
@@ -175,7 +178,8 @@ pub(super) async fn expect_partitions(
     Some(ids)
 }
 
-/// The topics have two and four partitions.
+/// Checks that invalid CreatePartitions items are rejected. The two topics in `names` must have two and four
+/// partitions.
 async fn refused_growth(tool: &mut Tool, names: &[String; 2], brokers: &[i32]) -> Option<()> {
     let table = [
         (grown(&names[0], 2, None), InvalidPartitions),
@@ -228,7 +232,8 @@ async fn delete(tool: &mut Tool, names: &[String; 2], ids: &[Uuid]) -> Option<()
     Some(())
 }
 
-/// Reassignments and elections that the controller refuses, and the list of the reassignments that it has taken on.
+/// Checks that the controller rejects invalid reassignments and elections, and then checks the list of ongoing
+/// reassignments.
 pub(super) async fn refused_moves(tool: &mut Tool) -> Option<()> {
     let moved = |partition_index, replicas: &[i32]| wire::ReassignablePartition {
         partition_index,
@@ -281,7 +286,7 @@ async fn list_moves(tool: &mut Tool) -> Option<()> {
             let is_moving = changed.peek().is_some() && changed.all(|broker| moved.replicas.contains(broker));
             let is_wanted = !is_filtered || (topic.name == tool.topic.name && moved.partition_index == 0);
             tool.expect(
-                &format!("{} {moved:?} moves and was asked for", topic.name),
+                &format!("{} {moved:?} is being reassigned and was requested", topic.name),
                 is_moving && is_wanted,
                 true,
             )?;
@@ -290,7 +295,8 @@ async fn list_moves(tool: &mut Tool) -> Option<()> {
     Some(())
 }
 
-/// A reassignment may forbid a change of the replication factor (KIP-860). Nothing can be cancelled where nothing moves.
+/// Checks that a reassignment request can forbid a change of the replication factor (KIP-860), and that
+/// cancelling fails if no reassignment is in progress.
 async fn keep_replication_factor(tool: &mut Tool, name: &str, brokers: &[i32]) -> Option<()> {
     let fewer = wire::ReassignablePartition { partition_index: 0, replicas: Some(brokers[1..].to_vec()) };
     let cancelled = wire::ReassignablePartition { partition_index: 1, replicas: None };
@@ -317,7 +323,8 @@ async fn keep_replication_factor(tool: &mut Tool, name: &str, brokers: &[i32]) -
     tool.expect_codes("fewer replicas, allowed", codes(answer.error_code, found), &expected)
 }
 
-/// A Metadata request creates the topic that it names, but none that it names wrongly.
+/// Checks that a Metadata request auto-creates a topic with a valid name, and returns errors for entries
+/// without a usable name.
 pub(super) async fn created_on_demand(tool: &mut Tool) -> Option<()> {
     let asked =
         |name: Option<&str>, topic_id| wire::MetadataRequestTopic { name: name.map(str::to_owned), topic_id };
@@ -335,7 +342,7 @@ pub(super) async fn created_on_demand(tool: &mut Tool) -> Option<()> {
         answer.topics.iter().take(3).map(|of| of.error_code),
         &expected,
     )?;
-    // While the controller is away, the creation goes on in the background.
+    // If the controller is unavailable, the creation continues in the background and the round ends here.
     let created = answer.topics.last().filter(|topic| !topic.error_code.is_error())?;
     let replicas: Vec<usize> =
         created.partitions.iter().map(|partition| partition.replica_nodes.len()).collect();

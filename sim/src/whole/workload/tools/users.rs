@@ -1,4 +1,4 @@
-//! Creates SCRAM users, logs in as them, and removes them.
+//! Creates SCRAM users, authenticates as them, and removes them.
 
 use super::{OK, Tool, codes, repeats};
 use crate::whole::client::node_host;
@@ -14,20 +14,23 @@ pub(super) const PASSWORD: &str = "password";
 const ITERATIONS: i32 = 4096;
 
 impl Tool {
-    /// Logs in at the broker of this round, which must let the user in.
+    /// Authenticates at the current round's broker and returns the connection. A rejection is reported as a
+    /// violation.
     pub(super) async fn log_in(&self, login: &Login) -> Option<Connection> {
         let outcome = self.client.try_login(&node_host(self.broker), login).await?;
         self.expect(&format!("the refusal of {login:?}"), outcome.as_ref().err(), None::<&String>)?;
         outcome.ok()
     }
 
-    /// Whether the broker of this round lets a user in.
+    /// Returns whether the current round's broker accepts the credentials in `login`, or `None` if it does not
+    /// respond.
     pub(super) async fn is_let_in(&self, login: &Login) -> Option<bool> {
         Some(self.client.try_login(&node_host(self.broker), login).await?.is_ok())
     }
 }
 
-/// A credential whose password nobody knows, which saves hashing one.
+/// Builds a SCRAM credential with a dummy salted password. No client can authenticate with it, but it saves the
+/// cost of hashing.
 pub(super) fn upsertion(name: &str, hash: Hash) -> wire::ScramCredentialUpsertion {
     wire::ScramCredentialUpsertion {
         name: name.into(),
@@ -38,7 +41,7 @@ pub(super) fn upsertion(name: &str, hash: Hash) -> wire::ScramCredentialUpsertio
     }
 }
 
-/// A credential for [`PASSWORD`].
+/// Builds a SCRAM credential whose password is [`PASSWORD`].
 pub(super) fn with_password(name: &str, hash: Hash) -> wire::ScramCredentialUpsertion {
     let salted_password = hash.salted_password(PASSWORD.as_bytes(), b"salt", ITERATIONS as u32).into();
     wire::ScramCredentialUpsertion { salted_password, ..upsertion(name, hash) }
@@ -54,7 +57,7 @@ pub(super) fn removal(name: &str, hash: Hash) -> wire::AlterUserScramCredentials
     wire::AlterUserScramCredentialsRequest { upsertions: Vec::new(), deletions: vec![deletion(name, hash)] }
 }
 
-/// Removes a credential of the user of this round.
+/// Removes the credential for `hash` from the user that has the current round's name.
 pub(super) async fn remove(tool: &mut Tool, hash: Hash) -> Option<()> {
     let request = removal(&tool.name, hash);
     repeats::once(tool, &request, |answer| answer.results[0].error_code, ResourceNotFound).await
@@ -69,7 +72,7 @@ async fn alter(tool: &mut Tool, request: &wire::AlterUserScramCredentialsRequest
     tool.expect_codes("a change of credentials", answer.results.iter().map(|of| of.error_code), &[OK])
 }
 
-/// Compares the mechanisms for which the user of this round has a password.
+/// Checks that the current round's user has credentials for exactly the SCRAM mechanisms in `hashes`.
 pub(super) async fn expect_mechanisms(tool: &mut Tool, hashes: &[Hash]) -> Option<()> {
     let users = Some(vec![wire::UserName { name: tool.name.clone() }]);
     let answer = tool.ask(&wire::DescribeUserScramCredentialsRequest { users }).await?;
@@ -88,7 +91,7 @@ pub(super) async fn expect_mechanisms(tool: &mut Tool, hashes: &[Hash]) -> Optio
     )
 }
 
-/// A user logs in with its password and with no other, until its credential is deleted.
+/// Checks that a user can authenticate only with the right password, and only until the credential is deleted.
 pub(super) async fn life_of_a_user(tool: &mut Tool) -> Option<()> {
     let name = tool.name.clone();
     let [known, other] = *tool.client.rng.pick(&[[Hash::Sha256, Hash::Sha512], [Hash::Sha512, Hash::Sha256]]);
@@ -104,16 +107,16 @@ pub(super) async fn life_of_a_user(tool: &mut Tool) -> Option<()> {
     ];
     let wrong = tool.client.rng.pick(&wrong);
     let is_let_in = tool.is_let_in(wrong).await?;
-    tool.expect(&format!("{wrong:?} is let in"), is_let_in, false)?;
+    tool.expect(&format!("{wrong:?} authenticates"), is_let_in, false)?;
 
     let deletions = Hash::ALL.map(|hash| deletion(&name, hash)).into();
     alter(tool, &wire::AlterUserScramCredentialsRequest { upsertions: Vec::new(), deletions }).await?;
     expect_mechanisms(tool, &[]).await?;
     let is_let_in = tool.is_let_in(&login).await?;
-    tool.expect("a deleted user is let in", is_let_in, false)
+    tool.expect("a deleted user authenticates", is_let_in, false)
 }
 
-/// The controller refuses each of these credentials.
+/// Checks that the controller rejects each of several invalid credential changes with the expected error.
 pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
     let good = |name| upsertion(name, Hash::Sha256);
     let upsertions = vec![
@@ -137,14 +140,15 @@ pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
         [bad, bad, UnsupportedSaslMechanism, bad, bad, bad, DuplicateResource, ResourceNotFound, bad];
     tool.expect_codes("bad credentials", results.into_iter().map(|(_, code)| code), &expected)?;
 
-    // Carol is the cluster's first user.
+    // Carol is created when the cluster is bootstrapped, by `highwater.sasl.first.users`.
     let users = Some(["a", "a", "carol", "e"].map(|name| wire::UserName { name: name.into() }).into());
     let answer = tool.ask(&wire::DescribeUserScramCredentialsRequest { users }).await?;
     let found = codes(answer.error_code, answer.results.iter().map(|of| of.error_code));
     tool.expect_codes("three users", found, &[DuplicateResource, OK, ResourceNotFound])
 }
 
-/// The broker refuses messages that are no legal login, and lets in a user whose password needs an escape in its settings.
+/// Checks that the broker rejects invalid SASL messages, and accepts a user whose password is escaped in the
+/// JAAS config.
 pub(super) async fn refused_logins(tool: &mut Tool) -> Option<()> {
     let table: [(&str, &'static [u8]); 7] = [
         ("PLAIN", b"ada"),
@@ -163,9 +167,9 @@ pub(super) async fn refused_logins(tool: &mut Tool) -> Option<()> {
         tool.expect_codes(mechanism, [answer.error_code], &[OK])?;
         let answer =
             connection.send(&wire::SaslAuthenticateRequest { auth_bytes: message.into() }).await.ok()?;
-        // OAUTHBEARER tells a refusal in a challenge (RFC 7628).
+        // OAUTHBEARER reports a rejection in a challenge (RFC 7628).
         let is_refused = answer.error_code.is_error() || answer.auth_bytes.starts_with(b"{");
-        tool.expect(&format!("{mechanism} refuses {}", message.escape_ascii()), is_refused, true)?;
+        tool.expect(&format!("{mechanism} rejects {}", message.escape_ascii()), is_refused, true)?;
     }
     tool.log_in(&Login::Plain("fay".into(), "a'b".into())).await.map(drop)
 }
