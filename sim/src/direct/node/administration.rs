@@ -1,4 +1,5 @@
-//! What becomes of an operator's request: the active controller plans it, and voters are the quorum's.
+//! Handles admin requests on a simulated node. The active controller plans most of them; changes of voters go
+//! to the metadata quorum.
 
 use super::meta::{Meta, Then};
 use crate::direct::env::Env;
@@ -9,10 +10,11 @@ use highwater_core::metadata::{Controller, PlanContext, Record};
 use highwater_core::quorum::{Input, ReplicaKey, Voter, VoterChangeError};
 use std::time::Duration;
 
-/// How long a new voter may take to catch up: less than an operator waits.
+/// The time that a new voter has to catch up. It is shorter than the simulated operator's request timeout.
 const VOTER_WAIT: Duration = Duration::from_millis(1500);
 
-/// Serves a request.
+/// Handles an admin request of the simulated operator. Responds with `NotController` unless this node is the
+/// active controller.
 pub(crate) fn serve(env: &mut Env, meta: &mut Meta, operator: Caller, request: &AdminRequest) {
     if !meta.quorum().is_active() {
         return env.respond(operator, Response::Admin(ErrorCode::NotController));
@@ -40,7 +42,7 @@ fn remove_voter(env: &mut Env, meta: &mut Meta, operator: Caller, id: BrokerId) 
     meta.change_voters(env, operator, |token| Input::RemoveVoter { token, voter });
 }
 
-/// What an operator is told of a change of voters.
+/// Converts the result of a change of voters to the error code that the operator receives.
 pub(crate) const fn voters_code(result: Result<(), VoterChangeError>) -> ErrorCode {
     match result {
         Ok(()) => ErrorCode::None,
@@ -51,7 +53,8 @@ pub(crate) const fn voters_code(result: Result<(), VoterChangeError>) -> ErrorCo
     }
 }
 
-/// The records of the plan, and what its first item is answered.
+/// Plans an admin request on the controller. Returns the metadata records to append, and the error code for the
+/// response, which for most requests is that of their first item.
 fn plan(
     controller: &Controller,
     context: PlanContext<'_>,
@@ -89,12 +92,12 @@ fn plan(
             (plan.records, plan.response.error_code)
         }
         AdminRequest::RemoveVoter(_) | AdminRequest::AddVoter(_) => {
-            unreachable!("voters are the quorum's, not the controller's")
+            unreachable!("the quorum handles changes of voters, not the controller")
         }
     }
 }
 
-/// A topic id that follows from a number of the run.
+/// Derives a deterministic topic id from a number that is unique within the run.
 fn topic_id(number: u64) -> TopicId {
     let mut id = [0x5a; 16];
     id[..8].copy_from_slice(&number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());

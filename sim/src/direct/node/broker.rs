@@ -1,4 +1,5 @@
-//! A node as a broker and as a controller of brokers: its own registration, and while it is active, everybody's.
+//! Broker registration on a simulated node. Every node runs the lifecycle of its own registration. The active
+//! controller also handles the registrations and heartbeats of all brokers.
 
 use super::config::NodeConfig;
 use super::here::Alarm;
@@ -20,7 +21,8 @@ use highwater_core::time::Now;
 use highwater_core::transport::LinkEvent;
 use std::sync::Arc;
 
-/// The broker of one life of a node.
+/// The registration state of one incarnation of a node: its broker lifecycle, and the broker sessions that it
+/// tracks while it is the active controller.
 #[derive(Debug)]
 pub(crate) struct Broker {
     incarnation: [u8; 16],
@@ -29,12 +31,12 @@ pub(crate) struct Broker {
     alarm: Alarm,
     seat: Seat,
     heartbeats: Heartbeats,
-    /// Whom the lifecycle was told of.
+    /// The controller that was last reported to the broker lifecycle.
     controller: Option<BrokerId>,
 }
 
 impl Broker {
-    /// The broker of a process that has just begun.
+    /// Creates the registration state for a process that has just started.
     pub(crate) fn new(
         env: &mut Env,
         config: &NodeConfig,
@@ -49,7 +51,7 @@ impl Broker {
             endpoints: Vec::new(),
             rack: None,
             features,
-            // the marker is gone before anything is opened
+            // Remove the clean-shutdown marker before any log is opened.
             clean_stop_of: log_dir.clean_stop_of.take(),
         };
         Self {
@@ -63,27 +65,30 @@ impl Broker {
         }
     }
 
-    /// Whether the lifecycle is to be told of this controller; it counts as told.
+    /// Records the current controller. Returns `true` if it has changed, in which case the caller must report
+    /// it to the broker lifecycle.
     pub(crate) fn knows_another_controller(&mut self, controller: Option<BrokerId>) -> bool {
         std::mem::replace(&mut self.controller, controller) != controller
     }
 
-    /// What its process is known by.
+    /// Returns the incarnation id that identifies this process in the metadata.
     pub(crate) const fn incarnation(&self) -> [u8; 16] {
         self.incarnation
     }
 
-    /// The epoch of its registration.
+    /// Returns the broker epoch of the current registration, or `None` if the broker is not registered.
     pub(crate) const fn epoch(&self) -> Option<BrokerEpoch> {
         self.lifecycle.epoch()
     }
 
-    /// Whether nobody can have been elected in its place because it was silent.
+    /// Whether the broker's lease is valid, so that no controller can have fenced the broker for missed
+    /// heartbeats and elected other leaders.
     pub(crate) fn holds_lease(&self, now: Now) -> bool {
         self.lifecycle.holds_lease(now.mono)
     }
 
-    /// O48.
+    /// Checks O48: the broker's lease ends before a controller may fence the broker, and a fenced broker holds
+    /// no lease.
     pub(crate) fn judge_lease(&self, env: &mut Env, id: BrokerId) {
         env.truth.judge("O48", self.heartbeats.bound_the_lease(id, |at| self.lifecycle.holds_lease(at)));
         if let Some(epoch) = self.epoch().filter(|_| self.holds_lease(env.clock())) {
@@ -91,7 +96,7 @@ impl Broker {
         }
     }
 
-    /// Hands an input to the lifecycle. What it asks of the rest of the node comes back.
+    /// Passes an input to the broker lifecycle. Returns the effects that the rest of the node must carry out.
     pub(crate) fn input(&mut self, env: &mut Env, input: Input) -> Vec<Effect> {
         if let Input::Reply(reply) = &input {
             self.heartbeats.answered(reply);
@@ -100,7 +105,8 @@ impl Broker {
         self.run(env)
     }
 
-    /// A deadline has passed, or moved.
+    /// Handles the timer of the broker lifecycle and of the controller's broker sessions; the deadline may have
+    /// moved since the timer was set. Returns the effects that the rest of the node must carry out.
     pub(crate) fn due(&mut self, env: &mut Env, meta: &mut Meta) -> Vec<Effect> {
         self.alarm = Alarm::default();
         self.lifecycle.handle_timeout(env.clock(), &mut self.outbox);
@@ -108,6 +114,7 @@ impl Broker {
         self.run(env)
     }
 
+    /// Sends the lifecycle's requests and re-arms the timers. Returns all other effects of the lifecycle.
     fn run(&mut self, env: &mut Env) -> Vec<Effect> {
         let mut asked = Vec::new();
         for effect in self.outbox.drain() {
@@ -131,7 +138,8 @@ impl Broker {
         asked
     }
 
-    /// This node became the active controller, or ceased to be.
+    /// Starts or stops tracking broker sessions if this node has become, or has ceased to be, the active
+    /// controller.
     pub(crate) fn controller_changed(&mut self, env: &mut Env, meta: &mut Meta) {
         let is_active = meta.quorum().is_active();
         if is_active == self.seat.is_taken() {
@@ -150,14 +158,16 @@ impl Broker {
         }
     }
 
-    /// A connection to a node's process stands, or the process is gone.
+    /// Notifies the broker session tracker that the connection to `peer` is established (`is_up`), or that the
+    /// peer's process has ended.
     pub(crate) fn link(&mut self, now: Now, meta: &Meta, peer: BrokerId, is_up: bool) {
         self.seat.sessions().note_registrations(meta.image());
         let links = if is_up { &[LinkEvent::Up][..] } else { &[LinkEvent::Reset, LinkEvent::Refused] };
         links.iter().for_each(|link| self.seat.link(now.mono, peer, *link));
     }
 
-    /// What the active controller does in time: it fences silent brokers, and brings leaders back.
+    /// Runs the active controller's timed tasks: fencing brokers whose sessions have expired, and restoring
+    /// preferred leaders.
     fn control(&mut self, env: &mut Env, meta: &mut Meta) {
         let now = env.clock().mono;
         self.seat.due(now);
@@ -177,7 +187,7 @@ impl Broker {
         }
     }
 
-    /// Another broker's request, or this one's own.
+    /// Handles a broker's request to the controller. The requester may be this node's own broker.
     pub(crate) fn request(&mut self, env: &mut Env, meta: &mut Meta, from: BrokerId, request: BrokerRequest) {
         let asker = Asker { from, request: Arc::new(request) };
         let is_alive = asker.note(env.clock().mono, self.seat.sessions(), meta.image());
@@ -187,7 +197,8 @@ impl Broker {
         }
     }
 
-    /// The plan for a broker's request is committed, or never will be.
+    /// Replies to a broker's request once the planned records are committed, or once this node turns out not to
+    /// be the active controller.
     pub(crate) fn answer(
         &mut self,
         env: &mut Env,

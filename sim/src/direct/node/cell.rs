@@ -1,4 +1,5 @@
-//! A partition replica on a simulated node: the cell of the node, over a simulated log, and the clients who wait for it.
+//! A partition replica on a simulated node: the production partition cell on a simulated log, and the clients
+//! that wait on that cell.
 
 use super::fetching::Watcher;
 use super::storage::{Disk, Storage};
@@ -22,50 +23,54 @@ use highwater_core::replica::{
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 
-/// The most batches in an answer.
+/// The maximum number of batches that one read of a partition returns to a fetch.
 const FETCH_BATCHES_MAX: usize = 50;
 
-/// The partitions of a node.
+/// The cells of all partition replicas that a node has open.
 pub(crate) type Cells = SortedMap<TopicPartition, Cell>;
 
-/// Who waits under a token.
+/// A requester that waits at a partition cell, registered under a token.
 #[derive(Debug)]
 pub(crate) enum Waiter {
-    /// A producer, for so many records to be stored.
+    /// A producer that waits for the acknowledgement of a batch; `records` is the batch's record count.
     Producer { caller: Caller, acks: Acks, records: i64 },
-    /// A producer to the mirror's topic, for its batch with this sequence.
+    /// A producer to the mirrored topic that waits for the acknowledgement of its batch with this sequence
+    /// number.
     MirrorWriter { writer: usize, sequence: Sequence },
-    /// A client's fetch or its session, for news.
+    /// A consumer's fetch or fetch session that waits for the partition to have more to read.
     Fetch { watcher: Watcher, place: (Slot, WatchNumber) },
-    /// The share group, for news.
+    /// The share group, waiting for the partition to have more to read.
     Group { watch: u64 },
-    /// The share group, for the object store.
+    /// The share group, waiting for a read from the object store to complete.
     GroupAtStore,
-    /// An operator, for the records before an offset to be deleted.
+    /// An operator that waits for the deletion of the records before the offset `before`.
     Deleter { caller: Caller, before: Offset },
-    /// A follower, whose session is to be looked at again.
+    /// A follower's fetch session that waits for an update of this partition.
     Follower { broker: BrokerId, place: (Slot, WatchNumber) },
 }
 
-/// One partition on one node.
+/// One replica of a partition on a simulated node: the production cell, its simulated log, and bookkeeping for
+/// the oracles.
 #[derive(Debug)]
 pub(crate) struct Cell {
     core: cell::Cell<Waiter, Env>,
-    /// Tells it from earlier cells of the partition, which gave out the same tokens.
+    /// Distinguishes this cell from earlier cells of the same partition, which issued the same tokens.
     pub(crate) number: u64,
     pub(crate) storage: Storage,
-    /// What the oracles have seen of it.
+    /// The high watermark that the oracles saw after the cell's previous step.
     pub(crate) seen_high_watermark: Offset,
-    /// Where the log ended when its coordinators were last compared with a reload.
+    /// The log end offset at the last audit of this cell's coordinators (O24).
     pub(crate) audited_end: Offset,
-    /// The epoch in which the oracles last saw it lead.
+    /// The leader epoch that the oracles saw at their last check, or `None` if the replica was not the leader
+    /// then.
     seen_epoch: Option<LeaderEpoch>,
-    /// Its part in the object store, if the run has one.
+    /// The replica's tiered-storage state, or `None` if the run has no object store.
     pub(crate) tier: Option<CellTier>,
 }
 
 impl Cell {
-    /// Opens a replica over what its log holds; its high-watermark checkpoint may lag as far as it likes.
+    /// Opens a replica by recovering its state from `log`. The checkpointed `high_watermark` may lag by any
+    /// amount.
     pub(crate) fn open(
         number: u64,
         (id, topic): (TopicPartition, &str),
@@ -77,7 +82,7 @@ impl Cell {
         for batch in log.batches() {
             recovery
                 .observe(batch.header(), batch.batch.content)
-                .expect("the simulated log keeps whole batches in order");
+                .expect("the simulated log holds complete batches in order");
         }
         let recovered = recovery.finish(log.flushed(), high_watermark);
         let replica = Replica::new(id, broker, settings, recovered);
@@ -97,7 +102,7 @@ impl Cell {
         self.storage.id
     }
 
-    /// The machines that decide for it.
+    /// Returns the production cell, which holds the replica's and the coordinators' state machines.
     pub(crate) const fn core(&self) -> &cell::Cell<Waiter, Env> {
         &self.core
     }
@@ -110,12 +115,14 @@ impl Cell {
         &self.storage.log
     }
 
-    /// Its part in the object store, beside what that looks at.
+    /// Borrows the replica, its log and its mutable tiered-storage state together. Returns `None` if the run
+    /// has no object store.
     pub(super) fn with_tier(&mut self) -> Option<(&Replica, &SimLog<StampedBatch>, &mut CellTier)> {
         Some((self.core.replica(), &self.storage.log, self.tier.as_mut()?))
     }
 
-    /// Takes the role that the metadata give it, or a change of its ISR.
+    /// Applies the partition's state from the metadata: a new role as leader or follower, or a change of the
+    /// ISR.
     pub(crate) fn take_role(&mut self, env: &mut Env, state: &PartitionState, image: &MetadataImage) {
         let inactive = || image.inactive_replicas(self.storage.id, state);
         self.core.take_role(env.clock(), env.here.broker(), state, inactive);
@@ -123,7 +130,8 @@ impl Cell {
         self.run(env);
     }
 
-    /// Tells the oracles if it has begun to lead. A replica that was elected may have waited for the object store.
+    /// Notifies the oracles if the replica has started to lead in a new epoch. That can be later than its
+    /// election, because a new leader may first wait for the object store.
     fn note_leadership(&mut self, env: &mut Env) {
         let leads_in = self.replica().leader_epoch();
         if std::mem::replace(&mut self.seen_epoch, leads_in) != leads_in && leads_in.is_some() {
@@ -131,7 +139,7 @@ impl Cell {
         }
     }
 
-    /// Hands one input in and carries out what follows.
+    /// Passes one input to the replica and carries out the resulting effects.
     pub(crate) fn input(&mut self, env: &mut Env, input: Input) {
         let leaves_store = match &input {
             Input::Pointer(pointer) => !pointer.is_tiered(),
@@ -144,20 +152,20 @@ impl Cell {
         self.run(env);
     }
 
-    /// A client's produce request.
+    /// Handles a client's produce request for one batch.
     pub(crate) fn produce(&mut self, env: &mut Env, caller: Caller, batch: ValidBatch, acks: Acks) {
         let records = i64::from(batch.header().record_count);
         let token = self.wait(Waiter::Producer { caller, acks, records });
         self.input(env, Input::Produce { token, batch, acks, leader_epoch: None });
     }
 
-    /// A batch with acks=all, of a producer that is no client on the network.
+    /// Produces a batch with acks=all for a producer that is not a client on the simulated network.
     pub(crate) fn produce_for(&mut self, env: &mut Env, waiter: Waiter, batch: ValidBatch) {
         let token = self.wait(waiter);
         self.input(env, Input::Produce { token, batch, acks: Acks::All, leader_epoch: None });
     }
 
-    /// An operator deletes so many thousandths of the committed records.
+    /// Handles an operator's request to delete the oldest `permille` thousandths of the committed records.
     pub(crate) fn delete_records(&mut self, env: &mut Env, caller: Caller, permille: i64) {
         let replica = self.replica();
         let before =
@@ -167,12 +175,12 @@ impl Cell {
         {
             known.log_start = known.log_start.max(before);
         }
-        env.tell(format_args!("is asked to delete {} before {before}", env.truth.name_of(self.id())));
+        env.tell(format_args!("receives a request to delete {} before {before}", env.truth.name_of(self.id())));
         let token = self.wait(Waiter::Deleter { caller, before });
         self.input(env, Input::DeleteRecords { token, before });
     }
 
-    /// As [`Cell::fetch`], with the aborted transactions that the reader has to skip.
+    /// Like [`SimPartitionCell::fetch`], but also returns the aborted transactions that the consumer must skip.
     pub(crate) fn fetch_with_aborted(
         &mut self,
         env: &mut Env,
@@ -187,7 +195,8 @@ impl Cell {
         Ok((fetched, aborted))
     }
 
-    /// What a client may read, within a limit.
+    /// Reads batches for a consumer, up to `limit`, from the object store or the local log. Reports any damaged
+    /// batch to the replica.
     pub(crate) fn fetch(
         &mut self,
         env: &mut Env,
@@ -199,7 +208,7 @@ impl Cell {
         }
         match self.read(from, limit) {
             Err(ErrorCode::KafkaStorageError) => {
-                // The replica decides; then it is read once more, as the node does.
+                // As on a real node, let the replica handle the damage, then retry the read once.
                 self.examine(env, from.offset);
                 self.read(from, limit)
             }
@@ -207,7 +216,8 @@ impl Cell {
         }
     }
 
-    /// The same from the disk alone, and damage is left as it is.
+    /// Reads batches for a consumer from the local log only. A damaged batch gives `KafkaStorageError`, but is
+    /// not reported to the replica.
     pub(crate) fn read(&self, from: FetchFrom, limit: ReadLimit) -> Result<Fetched, ErrorCode> {
         let bounds = self.replica().fetch_bounds(from)?;
         let mut records = match bounds.diverging {
@@ -223,7 +233,8 @@ impl Cell {
         Ok(Fetched { bounds, records, bytes, bytes_there, preferred: None, origin: cell::Origin::Disk })
     }
 
-    /// Somebody reads from `offset` on, or has come upon a damaged batch there. The replica decides what to do about it.
+    /// Reports the first damaged batch at or after `offset`, if there is one, to the replica, which decides how
+    /// to handle it.
     pub(super) fn examine(&mut self, env: &mut Env, offset: Offset) {
         if let Some(range) = self.log().damage_from(offset).filter(|_| !self.core.has_failed()) {
             let name = env.truth.name_of(self.id());
@@ -232,18 +243,19 @@ impl Cell {
         }
     }
 
-    /// The latest offset, once it can be told (KIP-207).
+    /// Returns the latest offset and its leader epoch, as `ListOffsets` does. Fails while a new leader cannot
+    /// report the offset safely yet (KIP-207).
     pub(crate) fn latest(&self, asked: Option<LeaderEpoch>) -> Result<(Offset, LeaderEpoch), ErrorCode> {
         const LATEST: i64 = -1;
         match self.replica().list_offset(LATEST, Isolation::ReadUncommitted, asked)? {
             ListedOffset::Found { offset, leader_epoch, .. } => Ok((offset, leader_epoch)),
             ListedOffset::Lookup { .. } | ListedOffset::LookupMaxTimestamp { .. } => {
-                unreachable!("the latest offset needs no look into the log")
+                unreachable!("the latest offset needs no lookup in the log")
             }
         }
     }
 
-    /// Serves a follower's session.
+    /// Serves this partition's part of a follower's fetch session.
     pub(crate) fn serve_follower(&mut self, env: &mut Env, ask: &Ask) -> Served<Vec<StampedBatch>> {
         let Ask { fetch, is_new, limit, watch, .. } = *ask;
         let watch = watch.map(|place| Waiter::Follower { broker: fetch.broker, place });
@@ -270,7 +282,8 @@ impl Cell {
         served
     }
 
-    /// A leader's answer. What its fetcher is to know of it comes back.
+    /// Applies a leader's fetch reply to this follower. Returns the change that the replica fetcher must apply
+    /// to the partition.
     pub(crate) fn replicate(
         &mut self,
         env: &mut Env,
@@ -284,19 +297,20 @@ impl Cell {
         let delivered = self.core.replicate(now, replicated, &mut disk, &mut deliveries);
         self.deliver(env, deliveries);
         if let Delivered::Misfit(why) = delivered {
-            env.tell(format_args!("misfit: {why}"));
+            env.tell(format_args!("replicated batches do not fit the log: {why}"));
         }
         delivered.change(self.id(), leader)
     }
 
-    /// Has a waiter hear of records beyond an offset.
+    /// Registers a watch that wakes `waiter` when the partition has records beyond the offset `beyond`. Returns
+    /// the watch's token.
     pub(crate) fn watch(&mut self, env: &mut Env, waiter: Waiter, beyond: Offset) -> Token {
         let token = self.wait(waiter);
         self.input(env, Input::Watch { token, beyond, isolation: Isolation::ReadUncommitted });
         token
     }
 
-    /// Hands something to the machines and carries out what follows.
+    /// Runs `step` on the production cell and carries out the resulting effects.
     pub(super) fn step(&mut self, env: &mut Env, step: impl FnOnce(&mut cell::Cell<Waiter, Env>, Now)) {
         step(&mut self.core, env.clock());
         self.run(env);
@@ -308,13 +322,13 @@ impl Cell {
         token
     }
 
-    /// Whoever waits under this token has gone.
+    /// Cancels the waiter or watch that is registered under `token`.
     pub(crate) fn forget(&mut self, env: &mut Env, token: Token) {
         self.core.forget(env.clock(), token);
         self.run(env);
     }
 
-    /// Something is due.
+    /// Handles an expired timer of the cell, or the completion of a flush, append, coordinator load or scrub.
     pub(crate) fn due(&mut self, env: &mut Env, due: CellDue) {
         let (now, ageing_time) = (env.clock(), env.ageing_time());
         let mut disk = Disk { storage: &mut self.storage, env };
@@ -327,7 +341,7 @@ impl Cell {
                     LogResult::Owed => return,
                 }
             }
-            // The replica was removed meanwhile, and this is the one in its place.
+            // The append belongs to an earlier cell of this partition, which was removed in the meantime.
             CellDue::Appended { cell_number } if cell_number != self.number => return,
             CellDue::Appended { .. } => self.core.appended(now, disk.append_comes_back()),
             CellDue::Loaded(reading) => return self.loaded(env, reading),
@@ -336,7 +350,7 @@ impl Cell {
         self.run(env);
     }
 
-    /// The coordinators' log has been read: to its end, and at one moment.
+    /// Completes the coordinators' load by replaying the entire log in a single step.
     fn loaded(&mut self, env: &mut Env, reading: Reading) {
         let (now, records, end) = (env.clock(), self.log().records(), self.log().end());
         self.core.coordinators_mut().load(now, reading, records);
@@ -345,7 +359,8 @@ impl Cell {
         env.hooks.push(Hook::Loaded { node: env.here.node, partition: self.id() });
     }
 
-    /// Carries out what follows from the inputs so far, and tells everyone.
+    /// Carries out the cell's pending effects on the simulated disk, then delivers the results to the waiters
+    /// and the node.
     fn run(&mut self, env: &mut Env) {
         let (now, mut deliveries) = (env.clock(), Deliveries::default());
         self.core.run(now, &mut Disk { storage: &mut self.storage, env }, &mut deliveries);
@@ -366,7 +381,7 @@ impl Cell {
                 Delivery::Transaction(message) => env.local.push_back(Local::Transaction(message)),
                 Delivery::Event(event) => env.tell(event),
                 Delivery::ReplayFailed(error) => {
-                    env.truth.complain("O24", format_args!("a record of a coordinator's log: {error:?}"));
+                    env.truth.complain("O24", format_args!("cannot replay a record of a coordinator's log: {error:?}"));
                 }
             }
         }
@@ -429,12 +444,14 @@ impl Cell {
     }
 }
 
-/// Whether these batches may be served: each was checked, and is what was written.
+/// Whether none of the batches is damaged, so that they may be served. Always `true` if the guard
+/// `RecordsChecked` is switched off.
 fn are_good(batches: &[StoredBatch]) -> bool {
     guard!(RecordsChecked, batches.iter().all(|stored| !stored.is_damaged))
 }
 
-/// Asks the coordinator that lives on a partition, if that is here.
+/// Submits a request to the coordinator in `cell`, and calls `on_reply` with the reply. Rejects the request
+/// with `NotCoordinator` if `cell` is `None`.
 pub(crate) fn coordinate<C: Coordinator>(
     env: &mut Env,
     cell: Option<&mut Cell>,

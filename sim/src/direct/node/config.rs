@@ -1,6 +1,8 @@
-//! How the nodes of a run are configured. What takes minutes in production takes seconds here.
+//! The configuration of the simulated nodes. Intervals and timeouts that are minutes in production are seconds
+//! here.
 //!
-//! A run has only settings, as a node has. The broker's own functions turn them into the parameters of the machines.
+//! Like a real node, a run is configured only through settings. The broker's own functions convert them to the
+//! parameters of the state machines.
 
 use super::directory_of;
 use super::here::broker_of;
@@ -21,12 +23,12 @@ use highwater_core::replica::{SessionConfig, Settings};
 use highwater_tier::upload::Rules;
 use std::time::Duration;
 
-/// Tells the draws of settings from all others of a seed.
+/// A salt that separates the random choice of settings from all other random choices of a seed.
 const DRAWS: u64 = 0x5345_5454_494e_4753;
 
 const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
 
-/// The settings of every run.
+/// The broker settings that every run starts from.
 const USUAL: [(&str, &str); 12] = [
     ("group.min.session.timeout.ms", "100"),
     ("group.initial.rebalance.delay.ms", "50"),
@@ -36,22 +38,23 @@ const USUAL: [(&str, &str); 12] = [
     ("log.flush.interval.ms", "200"),
     ("replica.lag.time.max.ms", "1500"),
     ("replica.fetch.backoff.ms", "500"),
-    // Little fits into an answer, so that answers are cut.
+    // Small limits, so that fetch responses are often cut short.
     ("replica.fetch.max.bytes", "4000"),
     ("replica.fetch.response.max.bytes", "10000"),
     ("fetch.max.bytes", "20000"),
-    // Some sessions of clients are evicted, and some clients get none.
+    // Few slots, so that some fetch sessions are evicted and some clients get no session.
     ("max.incremental.fetch.session.cache.slots", "3"),
 ];
 
-/// What a scenario that `varies` may set instead.
+/// Alternative values of broker settings. A scenario that varies its settings picks from them at random.
 const UNUSUAL: [(&str, &[&str]); 17] = [
     ("auto.leader.rebalance.enable", &["false"]),
     ("group.consumer.assignors", &["range,uniform"]),
     (MIGRATION_POLICY, &["upgrade", "downgrade", "disabled"]),
     ("group.initial.rebalance.delay.ms", &["0", "400"]),
     ("group.streams.num.warmup.replicas", &["0", "1"]),
-    // The living members just fit, so one that restarts waits until its predecessor is gone.
+    // The live members just fit, so a restarted member must wait until its previous incarnation has left the
+    // group.
     ("group.consumer.max.size", &["4"]),
     ("group.share.max.size", &["3"]),
     ("group.streams.max.size", &["4"]),
@@ -59,7 +62,7 @@ const UNUSUAL: [(&str, &[&str]); 17] = [
     ("log.flush.interval.messages", &["1", "20"]),
     ("log.flush.interval.ms", &["20"]),
     ("max.incremental.fetch.session.cache.slots", &["0", "1000"]),
-    // The records of one step of a coordinator need several batches.
+    // Small enough that the records of one coordinator step need several batches.
     ("message.max.bytes", &["1500"]),
     ("offsets.commit.timeout.ms", &["300"]),
     ("replica.fetch.max.bytes", &["500"]),
@@ -67,24 +70,27 @@ const UNUSUAL: [(&str, &[&str]); 17] = [
     ("transactional.id.expiration.ms", &["2500"]),
 ];
 
-/// Of a thousand runs that vary, so many have each unusual setting.
+/// The probability, in thousandths, with which a run that varies its settings applies each entry of
+/// `SETTING_VARIATIONS`.
 const UNUSUAL_PERMILLE: u32 = 250;
 
-/// What every node's configuration file says.
+/// The static configuration that all nodes of a run share.
 #[derive(Debug)]
 pub(crate) struct NodeConfig {
-    /// Who votes in the beginning.
+    /// The initial voters of the metadata quorum.
     pub(crate) voters: VoterSet,
     pub(crate) settings: ConfigMap,
-    /// These settings as values. No operator of this tier changes those of a broker.
+    /// The parsed form of `settings`. It stays valid because the direct driver's operator never changes broker
+    /// settings.
     pub(crate) broker: BrokerConfig,
     pub(crate) session: SessionConfig,
-    /// Whether acks=all waits for the disk.
+    /// Whether a produce request with acks=all is acknowledged only after its records are flushed to disk.
     pub(crate) is_durable: bool,
 }
 
 impl NodeConfig {
-    /// Draws what the scenario leaves open. `of_store` are the settings of its object store.
+    /// Builds the nodes' configuration for `scenario`, and chooses at random the settings that the scenario
+    /// leaves open. `store_settings` configure tiered storage.
     pub(crate) fn of(
         scenario: &Scenario,
         is_durable: bool,
@@ -94,8 +100,8 @@ impl NodeConfig {
         let mut settings = ConfigMap::new();
         let mut set = |name: &str, value: &dyn ToString| {
             let (definition, value) =
-                (BROKER.definition(name).expect("a broker has this setting"), value.to_string());
-            // A broker would take the default instead, and the run would not show it.
+                (BROKER.definition(name).expect("the broker setting exists"), value.to_string());
+            // A broker would silently fall back to the default, and the run would not reveal that.
             assert!(definition.validate(&value).is_ok(), "{name}={value} is not valid");
             settings.insert(name.to_owned(), value);
         };
@@ -109,7 +115,8 @@ impl NodeConfig {
         if scenario.ages {
             set("producer.id.expiration.check.interval.ms", &PRODUCER_CHECK_MS);
         }
-        // Scenarios that do not vary take this draw, too: all later draws of their seeds rest on it.
+        // Scenarios that do not vary their settings consume this random number too, because all later random
+        // choices of their seeds depend on it.
         let mut rng = Rng::new(rng.next_u64() ^ DRAWS);
         if scenario.varies {
             set("transaction.remove.expired.transaction.cleanup.interval.ms", &900);
@@ -123,7 +130,8 @@ impl NodeConfig {
         let broker = MetadataImage::default().broker_config(broker_of(0), &settings);
         let mut session = session_config(&broker);
         if !scenario.varies {
-            // No setting changes this. The seeds of scenarios were found with a shorter time than a node has.
+            // No setting controls this delay. The scenarios' seeds were found with a shorter delay than a real
+            // node uses.
             session.offsets_linger = Duration::from_millis(2);
         }
         let voter =
@@ -131,29 +139,31 @@ impl NodeConfig {
         Self { voters: VoterSet::new((0..scenario.nodes).map(voter)), settings, broker, session, is_durable }
     }
 
-    /// Whether a group with members may refuse those of the other protocol.
+    /// Whether the run sets `group.consumer.migration.policy`, so that a non-empty group may reject members
+    /// that use the other group protocol.
     pub(crate) fn restricts_migration(&self) -> bool {
         self.settings.contains_key(MIGRATION_POLICY)
     }
 
-    /// The limits of clients' fetch sessions. No setting shortens the time after which one may be evicted.
+    /// Returns the limits of the consumers' fetch session cache. The idle time before eviction is shortened
+    /// here, because no setting controls it.
     pub(crate) fn fetch_sessions(&self) -> SessionsLimits {
         let sessions_max = self.broker.fetch_sessions_max.unsigned_abs() as usize;
         SessionsLimits { sessions_max, idle_max: Duration::from_secs(1) }
     }
 
-    /// The settings of a topic's replicas on a broker.
+    /// Returns the settings of a topic's replicas on `broker`.
     pub(crate) fn of_topic(&self, broker: BrokerId, image: &MetadataImage, topic: TopicId) -> Settings {
         replica_settings(&image.topic_config(broker, &self.settings, topic), &self.broker)
     }
 
-    /// The settings of a topic's uploaders on a broker.
+    /// Returns the settings of a topic's tiered-storage uploaders on `broker`.
     pub(crate) fn of_uploads(&self, broker: BrokerId, image: &MetadataImage, topic: TopicId) -> Rules {
         let is_internal = image.topic_by_id(topic).is_some_and(|topic| topic.is_internal());
         Rules::new(&image.topic_config(broker, &self.settings, topic), is_internal, &self.broker.tiering)
     }
 
-    /// The settings of the coordinators on an internal topic.
+    /// Returns the configuration of the coordinators that `broker` hosts on an internal topic.
     pub(crate) fn of_coordinators(
         &self,
         broker: BrokerId,

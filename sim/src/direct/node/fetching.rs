@@ -1,4 +1,5 @@
-//! Clients' fetches at a simulated node: the cells of the node, over simulated logs.
+//! Serves consumers' fetch requests on a simulated node, with the production fetch cells and the simulated
+//! logs.
 
 use super::cell::{Cells, Waiter};
 use super::config::NodeConfig;
@@ -18,10 +19,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Where a watch is: at which partition, at which of the cells that this has had, and under which token.
+/// Identifies a registered watch: the partition, the instance id of the partition's cell, and the watch's token
+/// in that cell.
 type Watch = (TopicPartition, u64, Token);
 
-/// The way to a session. Where the node would deadlock, this panics.
+/// A shared handle to a consumer's fetch session. Re-entrant access panics here, where it would deadlock on a
+/// real node.
 #[derive(Clone, Debug)]
 pub(crate) struct Session(Rc<RefCell<FetchSessionCell<Self>>>);
 
@@ -38,14 +41,15 @@ impl SessionLock for Session {
     }
 }
 
-/// Who hears of a watch.
+/// The fetch session or fetch to notify when a partition watch fires.
 #[derive(Clone, Debug)]
 pub(crate) enum Watcher {
     Session(Session),
-    /// A fetch without one.
+    /// A fetch that has no session, identified by its fetch id.
     Fetch(u64),
 }
 
+/// A consumer's fetch request that has not been answered yet.
 #[derive(Debug)]
 struct Fetch {
     caller: Caller,
@@ -53,7 +57,8 @@ struct Fetch {
     cell: FetchCell<Session, Vec<StoredBatch>>,
 }
 
-/// What a step can reach.
+/// Gives the production fetch code access to the node's partition cells and the simulation environment during
+/// one step.
 pub(crate) struct Logs<'a> {
     pub(crate) env: &'a mut Env,
     pub(crate) cells: &'a mut Cells,
@@ -82,7 +87,7 @@ impl Readable for Logs<'_> {
         self.cells.contains_key(&partition).then_some(partition).ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 
-    /// Simulated nodes stand in no racks.
+    /// Always returns `None`: simulated nodes have no racks, so there is no preferred read replica.
     fn preferred(&self, _: &TopicPartition, _: Offset) -> Option<BrokerId> {
         None
     }
@@ -93,18 +98,18 @@ impl Readable for Logs<'_> {
         from: FetchFrom,
         limit: ReadLimit,
     ) -> Result<Fetched, ErrorCode> {
-        self.cells.get_mut(partition).expect("it was found in this step").fetch(self.env, from, limit)
+        self.cells.get_mut(partition).expect("the partition was found earlier in this step").fetch(self.env, from, limit)
     }
 }
 
-/// The sessions and the waiting fetches of one life of a node.
+/// The consumers' fetch sessions and pending fetch requests in one incarnation of a node.
 #[derive(Debug)]
 pub(crate) struct Fetches {
     sessions: Sessions<Session>,
     waiting: SortedMap<u64, Fetch>,
-    /// `fetch.max.bytes`
+    /// The maximum size of a fetch response (`fetch.max.bytes`).
     bytes_max: usize,
-    /// `remote.fetch.max.wait.ms`
+    /// The maximum time that a fetch waits for the object store (`remote.fetch.max.wait.ms`).
     store_wait_max: Duration,
 }
 
@@ -120,7 +125,8 @@ impl Fetches {
         }
     }
 
-    /// A client's fetch arrives.
+    /// Handles a consumer's fetch request: responds at once, or keeps the fetch pending until it has enough
+    /// data or times out.
     pub(crate) fn request(&mut self, logs: &mut Logs<'_>, caller: Caller, request: FetchRequest) {
         let FetchRequest { session, partitions, forgotten, appetite } = request;
         let (now, mut released) = (logs.now(), Vec::new());
@@ -152,7 +158,7 @@ impl Fetches {
         }
     }
 
-    /// A watch has fired.
+    /// Advances the pending fetch, if any, that waits for the partition watch that has fired.
     pub(crate) fn woken(&mut self, logs: &mut Logs<'_>, watcher: &Watcher, place: (Slot, WatchNumber)) {
         let woken = match watcher {
             Watcher::Session(session) => session.with(|cell| cell.fired(place)),
@@ -163,14 +169,15 @@ impl Fetches {
         logs.env.totals.fetches.filled += u64::from(matches!(bytes, Some(1..)));
     }
 
-    /// A fetch has waited long enough.
+    /// Handles the expiry of a pending fetch's deadline.
     pub(crate) fn due(&mut self, logs: &mut Logs<'_>, number: u64) {
         let bytes = self.step(logs, number, |fetch, logs| fetch.cell.expire(logs.now()));
         logs.env.totals.fetches.expired += u64::from(bytes.is_some());
         logs.env.totals.fetches.short += u64::from(matches!(bytes, Some(1..)));
     }
 
-    /// Takes a step and carries it out. The bytes of records in the reply, if that has left in it.
+    /// Runs `step` on a pending fetch and carries out the result. If the step sends the response, returns the
+    /// size of the response's records in bytes; otherwise `None`.
     fn step(
         &mut self,
         logs: &mut Logs<'_>,
@@ -184,7 +191,7 @@ impl Fetches {
         }
         logs.unwatch(unwatch);
         for ToWatch { partition, awaited, place } in watch {
-            let cell = logs.cells.get_mut(&partition).expect("it was found in this step");
+            let cell = logs.cells.get_mut(&partition).expect("the partition was found earlier in this step");
             let waiter = Waiter::Fetch { watcher: fetch.watcher.clone(), place };
             let token = match awaited {
                 Awaited::Records(beyond) => cell.watch(logs.env, waiter, beyond),

@@ -1,4 +1,5 @@
-//! A process's partitions follow the metadata: they are opened, take roles and settings, are mended and dropped.
+//! Applies committed metadata to the partition replicas of a simulated process: opens them, updates their roles
+//! and settings, repairs them and removes them.
 
 use super::cell::Cell;
 use super::process::Process;
@@ -13,7 +14,8 @@ use highwater_core::replica::Input;
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::Pointer;
 
-/// The partitions of a process while they follow an image.
+/// The host through which the production code opens, updates and removes a process's replicas to match a
+/// metadata image.
 struct Following<'a> {
     process: &'a mut Process,
     env: &'a mut Env,
@@ -21,7 +23,8 @@ struct Following<'a> {
 }
 
 impl Process {
-    /// Follows what has changed.
+    /// Updates the node's replicas for newly committed metadata `records`. `image` already includes those
+    /// records.
     pub(crate) fn follow(&mut self, env: &mut Env, image: &MetadataImage, records: &[Record]) {
         let me = env.here.broker();
         let changes = Changes::of(records, me);
@@ -34,14 +37,16 @@ impl Process {
         }
     }
 
-    /// Follows for the first time: whatever lies on the disk is opened now.
+    /// Opens every replica that `image` assigns to this node. Called once, when the metadata first contains
+    /// this incarnation.
     pub(crate) fn follow_all(&mut self, env: &mut Env, image: &MetadataImage) {
         let me = env.here.broker();
         let mut following = Following { process: self, env, image };
         image.topics().for_each(|topic| topic.follow(me, &mut following));
     }
 
-    /// Leaders propose none but active replicas for an ISR.
+    /// Notifies each local leader of its inactive replicas, because a leader proposes only active replicas for
+    /// the ISR.
     fn tell_inactive(&mut self, env: &mut Env, image: &MetadataImage) {
         for (id, cell) in &mut self.partitions.cells {
             if let Some(state) = image.partition(*id).filter(|state| state.leader == Some(env.here.broker()))
@@ -64,7 +69,8 @@ impl Process {
         }
     }
 
-    /// Makes those corrupt replicas anew that nobody counts on any more, as `mending` of the node does.
+    /// Recreates each corrupt replica with an empty log once its partition no longer relies on that replica, as
+    /// a real node's replica repair does.
     pub(crate) fn mend(&mut self, env: &mut Env, image: &MetadataImage) {
         let me = env.here.broker();
         for id in self.log_dir.corrupt.clone() {
@@ -74,7 +80,7 @@ impl Process {
                 continue;
             };
             if image.mends_from(id, me).is_some() {
-                env.tell(format_args!("sets {} aside", env.truth.name_of(id)));
+                env.tell(format_args!("discards the corrupt log of {}", env.truth.name_of(id)));
                 self.log_dir.remove(id);
                 let mut following = Following { process: self, env, image };
                 following.open(topic, id);
@@ -84,7 +90,8 @@ impl Process {
         }
     }
 
-    /// A replica whose records are damaged gives way to another one. Its log waits until nobody counts on it.
+    /// Closes the partition's replica if it has found damaged records, so that another replica takes over. The
+    /// log stays on disk until the partition no longer relies on it.
     pub(crate) fn give_up_damaged(&mut self, env: &mut Env, id: TopicPartition) {
         if !self.partitions.cells.get(&id).is_some_and(|cell| cell.core().is_damaged()) {
             return;
@@ -95,7 +102,7 @@ impl Process {
         }
     }
 
-    /// Replicas are here no more, nor their logs.
+    /// Removes the replicas from this node, and deletes their logs.
     fn remove(&mut self, env: &mut Env, ids: &SortedSet<TopicPartition>) {
         for id in ids {
             if let Some(mut cell) = self.partitions.cells.remove(id) {
@@ -126,7 +133,8 @@ impl Replicas for Following<'_> {
         self.env.truth.watch(id, &topic.name, &*topic.name == OFFSETS_TOPIC);
         let Process { meta, partitions, log_dir, tiering, .. } = &mut *self.process;
         if log_dir.corrupt.contains(&id) {
-            // it is found when the log is opened; the lifecycle tells it once
+            // Opening the log detects the corruption. The broker lifecycle reports it to the controller only
+            // once.
             let failed = registration::Input::Health { partition: id, is_failed: true };
             return self.process.broker_input(self.env, failed);
         }

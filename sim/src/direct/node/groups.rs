@@ -1,4 +1,5 @@
-//! The requests of groups at a simulated node, in the place of the node's handlers. They add its metadata and settings.
+//! Handles group requests on a simulated node, in place of the real node's request handlers. Adds the node's
+//! metadata and settings to each request, and passes it to the group coordinator.
 
 use super::cell::{Cell, coordinate};
 use super::process::Process;
@@ -16,17 +17,18 @@ use highwater_protocol::messages::ConsumerGroupHeartbeatResponse;
 use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 
-/// What a process keeps for groups.
+/// The metadata and cached settings that a process supplies to its group coordinators.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
-    /// The metadata of which its coordinators have heard.
+    /// The metadata image up to which topic deletions have been reported to the group coordinators.
     image: Arc<MetadataImage>,
-    /// Of consumer groups and of streams groups, once a request has needed them with these metadata.
+    /// The cached environments of consumer groups and streams groups, in that order. They are built on first
+    /// use, and again after the metadata changes.
     environments: Option<[Arc<Environment>; 2]>,
 }
 
 impl Process {
-    /// Passes a client's request on to the coordinator.
+    /// Forwards a client's request to the group coordinator on the given partition of `__consumer_offsets`.
     pub(super) fn group_request(
         &mut self,
         env: &mut Env,
@@ -42,7 +44,8 @@ impl Process {
             _ => None,
         };
         let then = move |env: &mut Env, reply: GroupReply| match (reply, again) {
-            // The coordinator runs no pattern. The node finds the topics, and asks again.
+            // The coordinator does not evaluate regular expressions. The node finds the matching topics and
+            // resubmits the heartbeat.
             (GroupReply::ConsumerHeartbeat(ConsumerAnswer::Match(pattern)), Some((mut context, beat))) => {
                 let Ok(matches) = Matches::find(pattern, &context.environment.image, |_| true) else {
                     let error_code = ErrorCode::InvalidRegularExpression;
@@ -105,7 +108,8 @@ impl Process {
         self.partitions.cells.get_mut(&TopicPartition { topic_id, partition })
     }
 
-    /// Tells its coordinators of the topics that these metadata no longer have (OF-06).
+    /// Notifies the node's group coordinators of the topics that were deleted between the previous metadata
+    /// image and `image` (OF-06).
     pub(super) fn forget_deleted_topics(&mut self, env: &mut Env, image: &Arc<MetadataImage>) {
         let before = std::mem::replace(&mut self.groups.image, image.clone());
         let gone = before.topics().filter(|topic| image.topic_by_id(topic.id).is_none());

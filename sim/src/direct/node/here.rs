@@ -1,4 +1,5 @@
-//! The node whose step this is, and what it asks of its surroundings: to be woken, to send, to answer, to tell.
+//! The context of a node's step: which node is running, and the methods of `Env` with which that node sets
+//! timers, sends messages, responds to clients and records key events.
 
 use crate::direct::env::Env;
 use crate::direct::message::{Caller, Due, Event, Message, Response};
@@ -8,13 +9,14 @@ use highwater_core::ids::BrokerId;
 use highwater_core::time::Instant;
 use std::fmt::Display;
 
-/// Whose step this is.
+/// Identifies the node that is executing the current step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Here {
     pub(crate) node: usize,
-    /// What is planned is meant for this life of the node.
+    /// The node's current incarnation. Timers that the step sets fire only in this incarnation.
     pub(crate) life: u32,
-    /// Nobody can have been elected in this broker's place because it was silent.
+    /// Whether the broker's lease is valid, so that no controller can have fenced the broker for missed
+    /// heartbeats and elected other leaders.
     pub(crate) holds_lease: bool,
 }
 
@@ -24,22 +26,24 @@ impl Here {
     }
 }
 
-/// The id of the node in this place.
+/// Converts a node's index, which starts at 0, to its broker id, which starts at 1.
 pub(crate) const fn broker_of(node: usize) -> BrokerId {
     BrokerId(node as i32 + 1)
 }
 
-/// The place of the node of this id.
+/// Converts a broker id to the index of its node.
 pub(crate) const fn node_of(broker: BrokerId) -> usize {
     (broker.0 - 1) as usize
 }
 
-/// The deadline of a machine for which the node is to be woken.
+/// The earliest wake-up that is scheduled for a state machine. It prevents redundant timer events; the owner
+/// resets it when the timer fires.
 #[derive(Debug, Default)]
 pub(crate) struct Alarm(Option<Instant>);
 
 impl Alarm {
-    /// Wakes the node at the machine's next deadline, unless it will be woken before.
+    /// Schedules `due` for the state machine's `next` deadline, unless a wake-up is already scheduled at or
+    /// before that time.
     pub(crate) fn set(&mut self, env: &mut Env, next: Option<Instant>, due: Due) {
         if let Some(next) = next.filter(|next| self.0.is_none_or(|planned| *next < planned)) {
             self.0 = Some(next);
@@ -49,33 +53,36 @@ impl Alarm {
 }
 
 impl Env {
-    /// Has the node take a step at this time, if it lives until then.
+    /// Schedules the event `due` for the current node at time `at`. The event is dropped if the node's
+    /// incarnation ends first.
     pub(crate) fn plan(&mut self, at: Time, due: Due) {
         let Here { node, life, .. } = self.here;
         self.queue.push(at, Event::Node { node: node as u16, life, due });
     }
 
-    /// Wakes the node at a deadline of one of its machines; at one that has passed, as soon as can be.
+    /// Schedules the event `due` for the current node at `deadline`, or as soon as possible if the deadline has
+    /// passed.
     pub(crate) fn wake(&mut self, deadline: Instant, due: Due) {
         self.plan(deadline.as_nanos().max(self.now + 1), due);
     }
 
-    /// Sends a message to a node.
+    /// Sends a message from the current node to `broker`.
     pub(crate) fn send_to(&mut self, broker: BrokerId, message: Message) {
         self.send(self.here.node as Place, node_of(broker) as Place, message);
     }
 
-    /// Answers a client.
+    /// Sends a response from the current node to a client.
     pub(crate) fn respond(&mut self, (client, id): Caller, body: Response) {
         self.send(self.here.node as Place, client, Message::Response { id, body });
     }
 
-    /// Tells something of the node to whoever reads the run's story.
+    /// Records a key event of the current node in the run's trace.
     pub(crate) fn tell(&mut self, what: impl Display) {
         self.trace.tell(self.now, format_args!("node {}", self.here.broker()), what);
     }
 
-    /// Whether the process has died in this step: what its machines say from then on counts for nothing.
+    /// Whether the current node's process has crashed during this step. Any later output of its state machines
+    /// must be ignored.
     pub(crate) fn has_died(&self) -> bool {
         self.is_dead(self.here.node as Place)
     }

@@ -1,4 +1,5 @@
-//! What a node's log directory keeps from life to life, beside the metadata: logs, checkpoints and marks.
+//! The contents of a simulated node's log directory that survive a restart, apart from the metadata log:
+//! partition logs, checkpoints and marker files.
 
 use super::cell::Cells;
 use super::store::SimLog;
@@ -9,46 +10,52 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::Border;
 use std::sync::Arc;
 
+/// A simulated node's log directory, which outlives the node's processes.
 #[derive(Debug, Default)]
 pub(crate) struct LogDir {
-    /// Partition logs, as they lay there when the process ended. A process takes those that it opens.
+    /// The partition logs that are not open. A process removes a log from this map when it opens the log.
     logs: SortedMap<TopicPartition, SimLog<StampedBatch>>,
-    /// Those of them of which the device holds something else than was written. Nobody knows before they are opened.
+    /// The partitions whose logs are corrupt on disk. A process detects the corruption only when it opens the
+    /// log.
     pub(crate) corrupt: SortedSet<TopicPartition>,
-    /// Checkpoints of high watermarks; they lag.
+    /// The checkpointed high watermark of each partition, which may lag behind the replica's high watermark.
     high_watermarks: SortedMap<TopicPartition, Offset>,
-    /// The files with the epochs and producers of what has left the disk for the object store.
+    /// Each partition's producer snapshot file, with the leader epochs and producer state of the records that
+    /// have moved to the object store.
     pub(crate) borders: SortedMap<TopicPartition, Arc<Border>>,
-    /// The registration under which the last process stopped in good order.
+    /// The clean-shutdown marker: the broker epoch in which the last process shut down cleanly. `None` after an
+    /// unclean shutdown.
     pub(crate) clean_stop_of: Option<BrokerEpoch>,
-    /// The last registration that a process here heard of.
+    /// The broker epoch of the latest registration that a process has persisted in this directory.
     pub(crate) remembered: Option<BrokerEpoch>,
 }
 
 impl LogDir {
-    /// A log that no process has open.
+    /// Returns a partition's log if it exists and no process has it open.
     pub(crate) fn log(&self, id: TopicPartition) -> Option<&SimLog<StampedBatch>> {
         self.logs.get(&id)
     }
 
-    /// Hands a log out, with the checkpoint of its high watermark. One that is not there is made.
+    /// Moves a partition's log out of the directory, and returns it with its checkpointed high watermark.
+    /// Creates an empty log if none exists.
     pub(crate) fn open(&mut self, id: TopicPartition) -> (SimLog<StampedBatch>, Offset) {
         let checkpoint = self.high_watermarks.get(&id).copied().unwrap_or_default();
         (self.logs.remove(&id).unwrap_or_default(), checkpoint)
     }
 
-    /// The process has found this log damaged, and given it up.
+    /// Stores a log that the process has closed because of damage, and marks the log as corrupt.
     pub(crate) fn keep_damaged(&mut self, id: TopicPartition, log: SimLog<StampedBatch>) {
         self.logs.insert(id, log);
         self.corrupt.insert(id);
     }
 
-    /// Whether a log that no process has open is damaged, and nobody knows.
+    /// Whether any log that is not open contains a damaged batch.
     pub(crate) fn has_hidden_damage(&self) -> bool {
         self.logs.values().any(|log| log.damage_from(Offset::ZERO).is_some())
     }
 
-    /// The process has ended, and leaves its logs where they are.
+    /// Moves the logs of a terminated process back into the directory, and checkpoints their high watermarks
+    /// with a random lag.
     pub(crate) fn take_back(&mut self, env: &mut Env, cells: Cells) {
         for (id, cell) in cells {
             let lag = env.disk_rng().below(20) as i64;
@@ -58,20 +65,21 @@ impl LogDir {
         }
     }
 
-    /// The power went while no process had a log open.
+    /// Simulates a power loss: each log may lose unflushed batches. All logs must be closed.
     pub(crate) fn lose_power(&mut self, env: &mut Env) {
         for log in self.logs.values_mut() {
             log.lose_power(env.disk_rng());
         }
     }
 
-    /// The partitions of a topic of which there is something here.
+    /// Returns the partitions of `topic` that have a closed log or a checkpoint in this directory, possibly
+    /// with duplicates.
     pub(crate) fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = TopicPartition> {
         let known = self.logs.keys().chain(self.high_watermarks.keys()).copied();
         known.filter(move |id| id.topic_id == topic)
     }
 
-    /// Deletes everything of a partition.
+    /// Deletes a partition's log, checkpoint, producer snapshot and corruption mark.
     pub(crate) fn remove(&mut self, id: TopicPartition) {
         self.logs.remove(&id);
         self.high_watermarks.remove(&id);

@@ -1,4 +1,5 @@
-//! A node's replica of the metadata log: the quorum's cell of the node, over a simulated log, and those who wait for it.
+//! A simulated node's replica of the metadata log: the production quorum cell on a simulated log, and the
+//! requesters that wait for commits.
 
 use super::administration::voters_code;
 use super::here::Alarm;
@@ -19,10 +20,11 @@ use highwater_core::time::Now;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A snapshot is taken every so many records.
+/// The minimum number of metadata records between two snapshots.
 const SNAPSHOT_INTERVAL: i64 = 60;
 
-/// Who waits for records to be committed.
+/// The requester to reply to once the metadata records of a plan are committed, together with the planned
+/// reply.
 #[derive(Debug)]
 pub(crate) enum Then {
     Client(Caller, ErrorCode),
@@ -30,10 +32,11 @@ pub(crate) enum Then {
     Nobody,
 }
 
-/// Whom to answer, and on which metadata that rests.
+/// A requester that is due a reply from the controller. The result is the end offset of the metadata on which
+/// the reply is based, or `NotController` if the plan may not have been committed.
 pub(crate) type Answer = (Then, Result<Offset, NotController>);
 
-/// The metadata replica of one life of a node.
+/// The replica of the metadata log in one incarnation of a node, with its quorum member and controller.
 #[derive(Debug)]
 pub(crate) struct Meta {
     pub(crate) disk: MetaDisk,
@@ -41,16 +44,17 @@ pub(crate) struct Meta {
     witness: Witness,
     alarm: Alarm,
     is_flushing: bool,
-    /// When the vote that was asked for last will be on the device.
+    /// The time at which the most recently requested write of a vote completes.
     vote_stored_at: Time,
-    /// What became committed, for the node to act on, and whom to answer then.
+    /// Newly committed metadata that the node has yet to apply, each entry with the replies to send after
+    /// applying it.
     pub(crate) committed: VecDeque<(Committed, Vec<Answer>)>,
-    /// Answers that need not wait for that.
+    /// Controller replies that can be sent at once, without waiting for the node to apply metadata.
     pub(crate) answered: VecDeque<Answer>,
 }
 
 impl Meta {
-    /// Begins a life over what the disk keeps.
+    /// Recovers the metadata replica from `disk` for a new incarnation of the node.
     pub(crate) fn open(env: &mut Env, disk: MetaDisk) -> Self {
         let me = ReplicaKey { id: env.here.broker(), directory_id: disk.directory_id };
         let (recovered, image) = disk.recovered();
@@ -79,23 +83,23 @@ impl Meta {
         self.cell.controller()
     }
 
-    /// Everything that is committed.
+    /// Returns the image of all metadata that this replica knows to be committed.
     pub(crate) const fn image(&self) -> &Arc<MetadataImage> {
         self.cell.controller().image()
     }
 
-    /// Whether nothing is left for the node to do.
+    /// Whether the node has applied all committed metadata and sent all controller replies that are ready.
     pub(crate) fn is_settled(&self) -> bool {
         self.committed.is_empty() && self.answered.is_empty()
     }
 
-    /// Has the controller plan something, if this node is the active one.
+    /// Runs `plan` on the controller. Returns `None` if this node is not the active controller.
     pub(crate) fn plan<T>(&self, plan: impl FnOnce(&Controller, PlanContext<'_>) -> T) -> Option<T> {
         let context = PlanContext { node: self.quorum().me().id, fixed: &self.disk.config.settings };
         self.quorum().is_active().then(|| plan(self.cell.controller(), context))
     }
 
-    /// Takes a step over the disk, and carries out what follows.
+    /// Runs `step` on the quorum cell with the simulated disk, handles the step's output and re-arms the timer.
     fn step(
         &mut self,
         env: &mut Env,
@@ -107,18 +111,19 @@ impl Meta {
         self.alarm.set(env, self.cell.quorum().next_timeout(), Due::Quorum);
     }
 
-    /// Hands one input in.
+    /// Passes one input to the quorum cell.
     pub(crate) fn input(&mut self, env: &mut Env, input: Input) {
         self.step(env, |cell, now, disk| cell.step(now, disk, input));
     }
 
-    /// A deadline of the machine has passed, or moved.
+    /// Handles the quorum's timer. The deadline may have moved since the timer was set.
     pub(crate) fn due(&mut self, env: &mut Env) {
         self.alarm = Alarm::default();
         self.step(env, |cell, now, disk| cell.due(now, disk));
     }
 
-    /// A flush of the log has come back.
+    /// Handles the completion of a flush of the metadata log. Ignores the flush if the log was truncated since
+    /// it started, and flushes again if records remain unflushed.
     pub(crate) fn flushed(&mut self, env: &mut Env, through: Offset, cuts: u32) {
         self.is_flushing = false;
         if !env.disk_operation() {
@@ -133,7 +138,7 @@ impl Meta {
         }
     }
 
-    /// A vote has been stored.
+    /// Completes the write of a vote to disk, and notifies the quorum.
     pub(crate) fn vote_stored(&mut self, env: &mut Env, vote: VoteRecord) {
         if env.disk_operation() {
             self.disk.vote = Some(vote);
@@ -141,18 +146,21 @@ impl Meta {
         }
     }
 
-    /// Appends a plan's records; `then` is told once they are committed, or at once if there are none.
+    /// Appends the records of a plan to the metadata log. `waiter` gets its reply once they are committed, or
+    /// at once if there are no records.
     pub(crate) fn submit(&mut self, env: &mut Env, records: Vec<Record>, then: Then) {
         self.step(env, |cell, now, disk| cell.submit(now, disk, records, then));
     }
 
-    /// An operator's change of voters; answered once it is committed, or will not be.
+    /// Submits an operator's change of voters. The operator gets a response once the change is committed or has
+    /// failed.
     pub(crate) fn change_voters(&mut self, env: &mut Env, by: Caller, change: impl FnOnce(Token) -> Input) {
         let token = self.cell.wait_for_voters(by);
         self.input(env, change(token));
     }
 
-    /// Carries out what a step has for others.
+    /// Carries out the output of a quorum step: sends messages and responses, starts disk writes, queues
+    /// committed metadata and handles snapshots.
     fn follow(&mut self, env: &mut Env, after: After<Then, Caller>) {
         self.witness.look(env, &self.cell, &self.disk, &after);
         let from = self.quorum().me();
@@ -166,7 +174,7 @@ impl Meta {
             self.flush(env);
         }
         if let Some(vote) = after.vote {
-            // storage effects of one machine are done in the order asked
+            // One state machine's storage effects complete in the order in which it requested them.
             self.vote_stored_at = (env.now + env.flush_delay()).max(self.vote_stored_at + 1);
             env.plan(self.vote_stored_at, Due::VoteStored(vote));
         }
@@ -181,7 +189,8 @@ impl Meta {
         }
     }
 
-    /// Leaves to the node what became committed, and whom to answer after the last of it.
+    /// Queues committed metadata for the node to apply. The `ready` replies are sent after the last entry is
+    /// applied.
     fn pass_on(&mut self, mut committed: Vec<Committed>, ready: Vec<Answer>) {
         let nothing = || Committed { image: self.image().clone(), records: Vec::new() };
         let last = committed.pop().unwrap_or_else(nothing);
@@ -189,7 +198,7 @@ impl Meta {
         self.committed.push_back((last, ready));
     }
 
-    /// A snapshot was fetched whole.
+    /// Decodes and installs a metadata snapshot whose download is complete.
     fn install(&mut self, env: &mut Env, id: SnapshotId) {
         let bytes = std::mem::take(&mut self.disk.download).freeze();
         let loaded = read_snapshot(&bytes, id).map(|(image, voters)| {

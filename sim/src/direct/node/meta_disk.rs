@@ -1,4 +1,5 @@
-//! The metadata log with its snapshots on a simulated disk, as the quorum's cell uses it.
+//! The metadata log, its snapshots and the vote on a simulated disk, and the `MetadataLog` implementation
+//! through which the quorum cell accesses them.
 
 use super::config::NodeConfig;
 use super::store::{SimLog, Stored, within};
@@ -14,10 +15,11 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 use std::sync::Arc;
 
-/// The most bytes in an answer to a fetch, and in a piece of a snapshot: small, so that both come in several.
+/// The maximum size of a metadata fetch reply and of a snapshot part. It is small, so that both kinds of
+/// transfer need several requests.
 const FETCH_BYTES_MAX: usize = 2_000;
 
-/// What a node's disk keeps of the metadata.
+/// The persistent metadata state on a simulated node's disk: the log, the snapshots and the vote.
 #[derive(Clone, Debug)]
 pub(crate) struct MetaDisk {
     pub(crate) directory_id: DirectoryId,
@@ -26,14 +28,15 @@ pub(crate) struct MetaDisk {
     pub(crate) start: SnapshotId,
     pub(crate) snapshots: SortedMap<SnapshotId, Bytes>,
     pub(crate) config: Arc<NodeConfig>,
-    /// A snapshot that is being fetched.
+    /// The bytes received so far of a snapshot that is being fetched from the leader.
     pub(crate) download: BytesMut,
-    /// How often the log was cut: a flush that began before a cut covers less than it noted.
+    /// The number of truncations and resets of the log. It invalidates a flush that started before a
+    /// truncation, whose recorded end offset may be too high.
     pub(crate) cuts: u32,
 }
 
 impl MetaDisk {
-    /// A disk that was just formatted.
+    /// Creates a newly formatted, empty metadata disk.
     pub(crate) fn new(directory_id: DirectoryId, config: Arc<NodeConfig>) -> Self {
         Self {
             directory_id,
@@ -47,7 +50,7 @@ impl MetaDisk {
         }
     }
 
-    /// Whom a voter has to name to mean this disk.
+    /// Returns the directory id, which identifies this disk in the quorum's voter set.
     pub(crate) const fn directory_id(&self) -> DirectoryId {
         self.directory_id
     }
@@ -56,21 +59,23 @@ impl MetaDisk {
         &self.log
     }
 
-    /// The power went: the log's unflushed tail is gone, votes and snapshots were synced.
+    /// Simulates a power loss: the log may lose its unflushed tail. Votes and snapshots survive, because they
+    /// were synced.
     pub(crate) fn lose_power(&mut self, env: &mut Env) {
         self.log.lose_power(env.disk_rng());
     }
 
-    /// What a process finds when it starts.
+    /// Recovers the quorum state, and the metadata image at the start of the log, for a process that is
+    /// starting.
     pub(crate) fn recovered(&self) -> (Recovered, MetadataImage) {
         let restored = self.snapshots.get(&self.start);
         let restored =
-            restored.map(|bytes| read_snapshot(bytes, self.start).expect("a snapshot of its own reads"));
+            restored.map(|bytes| read_snapshot(bytes, self.start).expect("a locally stored snapshot decodes"));
         let (image, recorded) = restored.map_or_else(Default::default, |(image, set)| (image, Some(set)));
         let mut scan = Scan::new(recorded, self.config.voters.clone());
         for Stored { batch, .. } in self.log.batches() {
-            if scan.observe(&batch.header).expect("epochs rise") {
-                scan.control(&batch.header, &batch.bytes).expect("it was appended");
+            if scan.observe(&batch.header).expect("the log's epochs never decrease") {
+                scan.control(&batch.header, &batch.bytes).expect("an appended control batch is valid");
             }
         }
         let snapshots = (self.start, self.snapshots.keys().next_back().copied());
@@ -88,14 +93,15 @@ pub(crate) fn write_snapshot(taking: &Taking) -> Bytes {
     postcard::to_allocvec(&content).expect("records and voters always serialize").into()
 }
 
-/// The metadata's disk in the present step.
+/// Gives the quorum cell access to the simulated metadata disk during one step.
 pub(crate) struct Disk<'a> {
     pub(crate) disk: &'a mut MetaDisk,
     pub(crate) env: &'a mut Env,
 }
 
 impl Disk<'_> {
-    /// One operation: false if the process died before it, and from then on nothing is stored.
+    /// Accounts for one disk operation. Returns `false` if the process has crashed before the operation, in
+    /// which case nothing may be stored.
     fn operates(&mut self) -> bool {
         self.env.disk_operation()
     }

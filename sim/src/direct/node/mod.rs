@@ -1,4 +1,8 @@
-//! A simulated node: a process that runs over its disk, or the disk alone.
+//! A simulated node of the direct driver: a disk, and the broker process that runs on that disk while the node
+//! is up.
+//!
+//! The event loop starts, steps and terminates each [`Node`]. The submodules are the shell around the
+//! production state machines.
 
 pub(super) mod administration;
 pub(super) mod broker;
@@ -40,36 +44,42 @@ use process::Process;
 use std::sync::Arc;
 use store::SimLog;
 
-/// Whether a node's process runs.
+/// Whether a node's process is running, paused or down.
+///
+/// A node is created `Down`, and `Node::start` moves it to `Up`. Injected faults move it between `Up` and
+/// `Paused`. `Node::terminate` moves it from any state to `Down`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Up,
-    /// Stopped by a signal, or in a long collection: what reaches it waits.
+    /// The process is suspended, as by a signal or a long garbage collection. Its events wait until it resumes.
     Paused,
     Down,
 }
 
-/// One node.
+/// A simulated broker node: its disk and, while the node is up or paused, its process.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) index: usize,
+    /// The number of times that a process has started on this node.
     pub(crate) life: u32,
     pub(crate) standing: Standing,
     process: Option<Box<Process>>,
-    /// While no process has it.
+    /// The node's disk while no process is running. A running process owns the disk, and this field is then
+    /// `None`.
     disk: Option<(MetaDisk, LogDir)>,
     config: Arc<NodeConfig>,
-    /// How its process is to die once its disk's fuse has burned down.
+    /// Whether the node also loses power when its process crashes at the disk operation that fault injection
+    /// has chosen.
     pub(crate) dies_without_power: bool,
     pub(crate) losses: Losses,
 }
 
-/// The directory that the node in this place begins with.
+/// Returns the id of the log directory that the node with this index has at the start of a run.
 pub(crate) const fn directory_of(index: usize) -> DirectoryId {
     DirectoryId([index as u8 + 1; 16])
 }
 
-/// The directory that it has once it has lost that one.
+/// Returns the directory id of the empty disk that replaces the node's initial disk after a disk loss.
 const fn next_directory_of(index: usize) -> DirectoryId {
     DirectoryId([index as u8 + 0x81; 16])
 }
@@ -88,12 +98,12 @@ impl Node {
         }
     }
 
-    /// Whether acks=all waits for the disk.
+    /// Whether a produce request with acks=all is acknowledged only after its records are flushed to disk.
     pub(crate) fn is_durable(&self) -> bool {
         self.config.is_durable
     }
 
-    /// The partitions of the running process.
+    /// Returns the partition cells of the running process, or no cells if the node is down.
     pub(crate) fn cells(&self) -> impl Iterator<Item = &Cell> {
         self.process.iter().flat_map(|process| process.partitions.cells.values())
     }
@@ -102,7 +112,7 @@ impl Node {
         self.process.as_deref()?.partitions.cells.get(&id)
     }
 
-    /// The metadata replica of the running process.
+    /// Returns the running process's replica of the metadata log, or `None` if the node is down.
     pub(crate) fn meta(&self) -> Option<&Meta> {
         self.process.as_deref().map(|process| &process.meta)
     }
@@ -111,27 +121,28 @@ impl Node {
         match (self.process.as_deref(), &self.disk) {
             (Some(process), _) => (&process.meta.disk, &process.log_dir),
             (None, Some((meta, log_dir))) => (meta, log_dir),
-            (None, None) => unreachable!("the disk is the process's or nobody's"),
+            (None, None) => unreachable!("either the process or the node owns the disk"),
         }
     }
 
-    /// The metadata on the disk, whether or not a process runs.
+    /// Returns the metadata state on the node's disk, whether or not a process is running.
     pub(crate) fn meta_disk(&self) -> &MetaDisk {
         self.disk().0
     }
 
-    /// A partition's log, whether or not it is open.
+    /// Returns this node's log of a partition, whether or not a process has the log open.
     pub(crate) fn log(&self, id: TopicPartition) -> Option<&SimLog<StampedBatch>> {
         self.cell(id).map(Cell::log).or_else(|| self.disk().1.log(id))
     }
 
-    /// Whether `image` knows this life of the broker.
+    /// Whether `image` contains the registration of the broker's current incarnation.
     pub(crate) fn is_registered(&self, image: &MetadataImage) -> bool {
         let epoch = self.process.as_deref().and_then(|process| process.broker.epoch());
         epoch.is_some() && image.broker(broker_of(self.index)).map(|known| known.epoch) == epoch
     }
 
-    /// Holds the process against the newest metadata: its lease (O48), and its disk if it was let in (O44).
+    /// Checks the running broker against the newest metadata: its lease must be valid (O48), and if the broker
+    /// is active, its disk must hold its broker epoch (O44).
     pub(crate) fn judge_registration(&self, env: &mut Env) {
         let Some(process) = self.process.as_deref() else { return };
         let id = broker_of(self.index);
@@ -141,24 +152,24 @@ impl Node {
         if is_let_in && process.log_dir.remembered != process.broker.epoch() {
             env.truth.complain(
                 "O44",
-                format_args!("broker {id} is let in, and its disk does not know of its registration"),
+                format_args!("broker {id} is active, but has not persisted its registration"),
             );
         }
     }
 
-    /// Whether a replica here serves nothing because its log failed, or is corrupt.
+    /// Whether a replica on this node cannot serve requests because its log has failed or is corrupt.
     pub(crate) fn lacks_a_log(&self) -> bool {
         !self.disk().1.corrupt.is_empty() || self.has_failed_log()
     }
 
-    /// Whether a log is damaged and that was not dealt with yet.
+    /// Whether a log on this node contains a damaged batch that has not been repaired yet.
     pub(crate) fn has_damage(&self) -> bool {
         let is_damaged = |cell: &Cell| cell.log().damage_from(Offset::ZERO).is_some();
         self.cells().any(is_damaged) || self.disk().1.has_hidden_damage()
     }
 
-    /// Damages a batch of a partition's log while the process runs. It is found by whoever reads it first, or later in the
-    /// background.
+    /// Damages a committed batch of a partition's log while the process is running; `selector` chooses the
+    /// batch. The first read of the batch detects the damage, or else a later background scrub does.
     pub(crate) fn damage_log(&mut self, env: &mut Env, id: TopicPartition, pick: usize) {
         let Some(process) = self.process.as_deref_mut() else { return };
         let Some(cell) = process.partitions.cells.get_mut(&id) else { return };
@@ -171,30 +182,31 @@ impl Node {
         }
     }
 
-    /// Whether a log has failed in this life.
+    /// Whether a partition's log has failed in the current incarnation.
     pub(crate) fn has_failed_log(&self) -> bool {
         self.cells().any(|cell| cell.core().has_failed())
     }
 
-    /// Up to where the share group has finished with a partition that this node leads.
+    /// Returns the offset before which the share group has finished all records of `partition`, or `None` if
+    /// this node does not serve that share partition.
     pub(crate) fn finished_by_group(&self, partition: TopicPartition) -> Option<Offset> {
         self.process.as_deref()?.shares.finished(partition)
     }
 
-    /// The process begins a new life over what the disk keeps.
+    /// Starts a new incarnation of the process, which recovers from the node's disk.
     pub(crate) fn start(&mut self, env: &mut Env) {
-        assert_eq!(self.standing, Standing::Down, "only a node that is down starts");
+        assert_eq!(self.standing, Standing::Down, "only a node that is down can start");
         self.life += 1;
         self.standing = Standing::Up;
         let mood = &mut env.disks[self.index];
         (mood.fuse, mood.flush_fails, mood.log_fails) = (None, false, false);
         env.here = Here { node: self.index, life: self.life, holds_lease: false };
-        let (meta, log_dir) = self.disk.take().expect("no process has the disk");
+        let (meta, log_dir) = self.disk.take().expect("a node that is down owns its disk");
         self.process = Some(Box::new(Process::start(env, meta, log_dir)));
         self.step(env, |_, _| {});
     }
 
-    /// Lets the process take a step, and then do what that leaves to do.
+    /// Runs `step` on the process, then runs all follow-up work of that step. Does nothing if the node is down.
     pub(crate) fn step(&mut self, env: &mut Env, step: impl FnOnce(&mut Process, &mut Env)) {
         let Some(process) = self.process.as_deref_mut() else { return };
         let holds_lease = process.broker.holds_lease(env.clock());
@@ -203,22 +215,22 @@ impl Node {
         process.settle(env);
     }
 
-    /// A message arrives.
+    /// Delivers a network message to the process.
     pub(crate) fn receive(&mut self, env: &mut Env, from: Place, message: Message) {
         self.step(env, |process, env| process.receive(env, from, message));
     }
 
-    /// Something is due.
+    /// Delivers an expired timer or a completed background operation to the process.
     pub(crate) fn due(&mut self, env: &mut Env, due: Due) {
         self.step(env, |process, env| process.due(env, due));
     }
 
-    /// The process is asked to stop in good order.
+    /// Starts a controlled shutdown of the process.
     pub(crate) fn shut_down(&mut self, env: &mut Env) {
         self.step(env, |process, env| process.broker_input(env, Input::Shutdown));
     }
 
-    /// The process ends here and now; the page cache may go with it.
+    /// Terminates the process immediately. With `loses_power`, the logs may also lose their unflushed batches.
     pub(crate) fn end(&mut self, env: &mut Env, loses_power: bool) {
         self.standing = Standing::Down;
         let Some(process) = self.process.take() else { return };
@@ -236,22 +248,23 @@ impl Node {
         self.disk = Some((meta_disk, log_dir));
     }
 
-    /// One of its logs is not what was written, while no process runs.
+    /// Marks a partition's log as corrupt on disk. The node must be down; the next process detects the
+    /// corruption when it opens the log.
     pub(crate) fn corrupt_log(&mut self, env: &Env, id: TopicPartition) {
-        let (_, log_dir) = self.disk.as_mut().expect("a process would have the disk");
+        let (_, log_dir) = self.disk.as_mut().expect("the node must be down");
         log_dir.corrupt.insert(id);
         (self.losses.corrupted_at, self.losses.lost_power_at) = (Some(env.now), Some(env.now));
     }
 
-    /// Whether it has the disk that it began with: no run takes more than one away.
+    /// Whether the node still has the disk with which it started the run. A run loses at most one disk.
     pub(crate) fn has_first_disk(&self) -> bool {
         self.meta_disk().directory_id() == directory_of(self.index)
     }
 
-    /// Its disk is lost while no process runs, and another, empty one takes its place. It is told who voted at the
-    /// beginning, as its configuration names them.
+    /// Replaces the node's disk with an empty one. The node must be down. The new disk learns the initial
+    /// voters from the node's configuration.
     pub(crate) fn lose_disk(&mut self, env: &Env) {
-        assert_eq!(self.standing, Standing::Down, "a process would have the disk");
+        assert_eq!(self.standing, Standing::Down, "the node must be down");
         let formatted = MetaDisk::new(next_directory_of(self.index), self.config.clone());
         self.disk = Some((formatted, LogDir::default()));
         let now = Some(env.now);

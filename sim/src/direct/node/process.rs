@@ -1,5 +1,5 @@
-//! A node's process: hands what arrives and what is due to the part that it is for, and what the parts leave to each
-//! other.
+//! The process of a simulated node. It dispatches messages and timer events to its components, and routes the
+//! follow-up work that they produce for each other.
 
 use super::administration;
 use super::broker::Broker;
@@ -27,13 +27,15 @@ use highwater_core::registration::{Effect, Input, Standing, isr};
 use highwater_core::replica::FetcherInput;
 use highwater_core::sorted::SortedMap;
 
-/// A step with more turns is a livelock.
+/// The maximum number of follow-up actions in one step of a node. A step that needs more is reported as a
+/// livelock (L12).
 const TURNS_MAX: usize = 20_000;
 
-/// How long the note of a registration waits behind other jobs at most.
+/// The maximum time that the write of a new broker epoch to disk waits for other background jobs.
 const REMEMBERING_MAX: Time = 50 * MILLI;
 
-/// What only a process has, and the disk while it runs.
+/// A running broker process: all in-memory state of a simulated node. The process also owns the node's disk
+/// until it terminates.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) meta: Meta,
@@ -42,21 +44,22 @@ pub(crate) struct Process {
     fetches: Fetches,
     pub(crate) shares: Shares,
     pub(super) groups: Groups,
-    /// Changes of the schema registry whose tasks still run, by number.
+    /// Schema registry changes whose tasks are still running in simulated time, keyed by the number in their
+    /// timer event.
     pub(super) schema_proposals: SortedMap<u64, SchemaWork>,
     pub(crate) log_dir: LogDir,
-    /// The metadata know this process: only since then do partitions take roles. What was decided about the process
-    /// before it was decided about a log that this one may have lost.
+    /// Whether the metadata contains this incarnation's registration. Replicas take roles only after that,
+    /// because decisions about the previous incarnation assumed a log that this one may have lost.
     is_known: bool,
-    /// The end of the metadata that it has acted on.
+    /// The end offset of the metadata that this process has applied.
     pub(super) applied: Offset,
     connections: Connections,
-    /// What it does with the object store, if the run has one.
+    /// The process's tiered-storage state, or `None` if the run has no object store.
     pub(super) tiering: Option<Tiering>,
 }
 
 impl Process {
-    /// A process that has just begun over what the disk keeps.
+    /// Starts a process that recovers its state from the node's disk.
     pub(crate) fn start(env: &mut Env, disk: MetaDisk, mut log_dir: LogDir) -> Self {
         let directory = disk.directory_id();
         let config = disk.config.clone();
@@ -76,7 +79,7 @@ impl Process {
         }
     }
 
-    /// A message arrives.
+    /// Dispatches a network message to the component that handles it.
     pub(crate) fn receive(&mut self, env: &mut Env, from: Place, message: Message) {
         let broker = broker_of(from as usize);
         match message {
@@ -85,7 +88,7 @@ impl Process {
                     self.request(env, (from, id), body);
                 }
             }
-            Message::Response { .. } => unreachable!("nodes ask clients nothing"),
+            Message::Response { .. } => unreachable!("nodes send no requests to clients"),
             Message::Quorum { from, message, payload } => {
                 self.meta.input(env, quorum::Input::Received { from, message, payload });
             }
@@ -110,7 +113,8 @@ impl Process {
         }
     }
 
-    /// A connection to another node's process stands, or that process is gone.
+    /// Notifies the quorum, the broker session tracker and the replica fetcher that the connection to `peer` is
+    /// established (`is_up`), or that the peer's process has ended.
     fn link(&mut self, env: &mut Env, peer: BrokerId, is_up: bool) {
         let (of_quorum, of_fetcher) = match is_up {
             true => (quorum::Input::LinkUp(peer), FetcherInput::LinkUp),
@@ -121,7 +125,7 @@ impl Process {
         self.partitions.heard(env, peer, of_fetcher, &[]);
     }
 
-    /// A client asks.
+    /// Dispatches a client's request to its handler.
     fn request(&mut self, env: &mut Env, caller: Caller, body: Request) {
         let cells = &mut self.partitions.cells;
         let unknown = ErrorCode::UnknownTopicOrPartition;
@@ -158,7 +162,7 @@ impl Process {
         }
     }
 
-    /// Something is due.
+    /// Dispatches an expired timer or a completed background operation to the component that scheduled it.
     pub(crate) fn due(&mut self, env: &mut Env, due: Due) {
         match due {
             Due::Cell(partition, due) => {
@@ -195,13 +199,13 @@ impl Process {
         }
     }
 
-    /// Lets the share group's cells take a step.
+    /// Runs `step` on the node's share group state, with access to the partition cells and the metadata.
     fn share(&mut self, env: &mut Env, step: impl FnOnce(&mut Shares, &mut Around<'_>)) {
         let (cells, image) = (&mut self.partitions.cells, self.meta.image());
         step(&mut self.shares, &mut Around { env, cells, image });
     }
 
-    /// Hands an input to the broker's lifecycle, and does what that asks for.
+    /// Passes an input to the broker lifecycle, and carries out the resulting effects.
     pub(crate) fn broker_input(&mut self, env: &mut Env, input: Input) {
         let asked = self.broker.input(env, input);
         self.obey(env, asked);
@@ -217,20 +221,20 @@ impl Process {
                 }
                 Effect::Standing(standing) => {
                     env.tell(format_args!("{standing:?}"));
-                    // leaders that refused it while it was fenced are to hear of it again
+                    // Fetch again from the leaders that rejected this broker while it was fenced.
                     if let Some(epoch) = self.broker.epoch().filter(|_| standing == Standing::Active) {
                         self.partitions.registered(env, epoch);
                     }
                 }
                 Effect::IsrAnswered { item, result } => {
                     let (partition, answer) = (item.partition, isr::answered(item, result));
-                    env.tell(format_args!("hears of {}: {answer:?}", env.truth.name_of(partition)));
+                    env.tell(format_args!("receives the ISR reply for {}: {answer:?}", env.truth.name_of(partition)));
                     if let Some(cell) = self.partitions.cells.get_mut(&partition) {
                         cell.input(env, answer);
                     }
                 }
                 Effect::MayStop => {
-                    // a log that failed cannot be closed in order
+                    // A failed log cannot be closed cleanly.
                     let is_clean = !self.partitions.cells.values().any(|cell| cell.core().has_failed());
                     self.log_dir.clean_stop_of = self.broker.epoch().filter(|_| is_clean);
                     env.hooks.push(Hook::Stopped { node: env.here.node });
@@ -240,7 +244,8 @@ impl Process {
         }
     }
 
-    /// Does what the steps so far have left to do, until nothing is left.
+    /// Runs the follow-up work of the current step until none remains. Reports a livelock (L12) after
+    /// `FOLLOW_UPS_MAX` actions.
     pub(crate) fn settle(&mut self, env: &mut Env) {
         for _ in 0..TURNS_MAX {
             if let Some(local) = env.local.pop_front() {
@@ -249,7 +254,8 @@ impl Process {
                 self.answer(env, answer);
             } else if let Some((committed, ready)) = self.meta.committed.pop_front() {
                 self.apply(env, &committed);
-                // whoever is told that a topic exists finds its leaders serving
+                // Reply only after applying, so that a client that learns of a new topic finds its leaders
+                // serving.
                 ready.into_iter().for_each(|answer| self.answer(env, answer));
             } else if !self.sees_controller(env)
                 && env.local.is_empty()
@@ -262,12 +268,13 @@ impl Process {
         }
         let (node, next) = (env.here.broker(), env.local.front());
         let what =
-            format!("a step of node {node} does not end; after {TURNS_MAX} turns the next is {next:?}");
+            format!("a step of node {node} does not end; after {TURNS_MAX} follow-up actions the next is {next:?}");
         env.truth.complain("L12", what);
         env.local.clear();
     }
 
-    /// Lets the broker take the controller's seat or leave it, and hear who has it. Whether that was news.
+    /// Starts or stops this node's tracking of broker sessions to match its role in the quorum, and reports the
+    /// current controller to the broker lifecycle. Returns whether the controller has changed.
     fn sees_controller(&mut self, env: &mut Env) -> bool {
         let controller = self.meta.quorum().leader().map(|leader| leader.id);
         self.broker.controller_changed(env, &mut self.meta);
@@ -278,12 +285,12 @@ impl Process {
         is_news
     }
 
-    /// Takes committed metadata.
+    /// Applies committed metadata to the node's replicas, group coordinators and broker lifecycle.
     fn apply(&mut self, env: &mut Env, Committed { image, records }: &Committed) {
         env.truth.applied(env.here.broker(), image);
         let (before, next) = (std::mem::replace(&mut self.applied, image.offset()), image.offset());
         if next < before {
-            env.truth.complain("O37", format_args!("the metadata of offset {next} follow those of {before}"));
+            env.truth.complain("O37", format_args!("the metadata at offset {next} is applied after the metadata at offset {before}"));
         }
         let was_known = self.is_known;
         self.is_known |= image.knows_process(env.here.broker(), self.broker.incarnation());
@@ -298,7 +305,8 @@ impl Process {
         self.broker_input(env, Input::Applied(image.offset()));
     }
 
-    /// Answers who waited for the controller: with what was planned, or that nothing came of it.
+    /// Sends the planned reply to a requester that waited for the controller, or `NotController` if the plan
+    /// may not have been committed.
     fn answer(&mut self, env: &mut Env, (then, result): Answer) {
         if !matches!(then, Then::Nobody) {
             env.truth.controller_answers(env.here.broker(), result.unwrap_or_default());
@@ -315,7 +323,7 @@ impl Process {
         }
     }
 
-    /// Does what a step of a cell has left to the node.
+    /// Carries out one follow-up action that a cell's step has queued for the node.
     fn take(&mut self, env: &mut Env, local: Local) {
         match local {
             Local::Propose { partition, proposal } => {

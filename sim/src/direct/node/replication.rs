@@ -1,4 +1,5 @@
-//! A node's partitions, and their replication: the fetchers and sessions of the node, over the simulated network.
+//! The partition replicas of a simulated node, and their replication. Runs the production replica fetchers
+//! (follower side) and fetch sessions (leader side) over the simulated network.
 
 use super::cell::{Cell, Cells};
 use super::config::NodeConfig;
@@ -20,23 +21,25 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::sync::Arc;
 
-/// The batches of one answer.
+/// The batches of one partition in a leader's reply to a follower's fetch.
 type Batches = Vec<StampedBatch>;
 
-/// The partitions of one life of a node, with what they copy from other nodes and what those copy from them.
+/// The partition cells of one incarnation of a node, with a replica fetcher for each leader and a fetch session
+/// for each follower.
 #[derive(Debug)]
 pub(crate) struct Partitions {
     config: Arc<NodeConfig>,
     pub(crate) cells: Cells,
-    /// This broker's registration; without one nothing is fetched.
+    /// The broker epoch of this node's registration. While it is `None`, the node does not fetch from leaders.
     epoch: Option<BrokerEpoch>,
     fetchers: SortedMap<BrokerId, (cell::FetcherCell<Batches>, Alarm)>,
     sessions: SortedMap<BrokerId, (cell::SessionCell<Watch>, Alarm)>,
-    /// What cells told since the fetchers last heard: many changes make one fetch.
+    /// Partition changes that the fetchers have not received yet, by leader. They are batched so that many
+    /// changes cause only one fetch.
     told: SortedMap<BrokerId, Vec<PartitionChange>>,
 }
 
-/// Where a watch is.
+/// Identifies the watch of a follower's session: the partition, and the watch's token in that partition's cell.
 type Watch = (TopicPartition, Token);
 
 impl Partitions {
@@ -51,7 +54,8 @@ impl Partitions {
         }
     }
 
-    /// The broker is registered, perhaps anew.
+    /// Handles a registration of this broker. The first registration queues all followers for fetching; a later
+    /// one passes the broker epoch to the existing fetchers.
     pub(crate) fn registered(&mut self, env: &mut Env, epoch: BrokerEpoch) {
         if self.epoch.replace(epoch).is_none() {
             let stands = |(id, cell): (&TopicPartition, &Cell)| (*id, cell.replica().fetch_position());
@@ -66,7 +70,8 @@ impl Partitions {
         }
     }
 
-    /// A follower stands elsewhere, or follows another leader. Its fetchers hear of it with [`Self::hand_in`].
+    /// Queues a change of a local follower's fetch position or leader. [`Self::apply_follow_changes`] passes it
+    /// to the fetchers.
     pub(crate) fn follows(&mut self, partition: TopicPartition, change: FollowChange) {
         let Some(epoch) = self.epoch else { return };
         if let Some(left) = change.left {
@@ -80,7 +85,7 @@ impl Partitions {
         }
     }
 
-    /// Lets the fetchers hear what was told. Whether there was something.
+    /// Passes the queued partition changes to the replica fetchers. Returns whether there were any.
     pub(crate) fn hand_in(&mut self, env: &mut Env) -> bool {
         let told = std::mem::take(&mut self.told);
         let is_something = !told.is_empty();
@@ -90,7 +95,8 @@ impl Partitions {
         is_something
     }
 
-    /// A deadline of a fetcher has passed, or moved.
+    /// Handles the timer of the replica fetcher for `leader`. The deadline may have moved since the timer was
+    /// set.
     pub(crate) fn fetcher_due(&mut self, env: &mut Env, leader: BrokerId) {
         if let Some((fetcher, alarm)) = self.fetchers.get_mut(&leader) {
             *alarm = Alarm::default();
@@ -99,7 +105,8 @@ impl Partitions {
         }
     }
 
-    /// A leader's answer with the batches of each part that has some, or news of the way to it.
+    /// Passes an input, such as a fetch reply or a link event, to the replica fetcher for `leader`. For a
+    /// reply, `parts` holds the batches of each partition that has any.
     pub(crate) fn heard(&mut self, env: &mut Env, leader: BrokerId, input: FetcherInput, parts: &[Batches]) {
         if let Some((fetcher, _)) = self.fetchers.get_mut(&leader) {
             fetcher.input(env.clock(), input, parts);
@@ -131,7 +138,7 @@ impl Partitions {
         alarm.set(env, fetcher.fetcher().next_timeout(), Due::Fetcher(leader));
     }
 
-    /// A follower's fetch.
+    /// Handles a follower's fetch request on the leader.
     pub(crate) fn fetched(&mut self, env: &mut Env, follower: BrokerId, fetch: &ReplicaFetch) {
         let new = || (cell::SessionCell::new(follower, self.config.session), Alarm::default());
         let (session, _) = self.sessions.entry(follower).or_insert_with(new);
@@ -163,7 +170,7 @@ impl Partitions {
         env.send_to(follower, Message::ReplicaFetchReply { reply, parts });
     }
 
-    /// A watch has fired for a follower.
+    /// Serves a follower's fetch session after one of its partition watches has fired.
     pub(crate) fn woken(&mut self, env: &mut Env, follower: BrokerId, (slot, number): (Slot, WatchNumber)) {
         if let Some((session, _)) = self.sessions.get_mut(&follower) {
             session.fired(slot, number);
@@ -171,7 +178,7 @@ impl Partitions {
         }
     }
 
-    /// A deadline of a session has passed, or moved.
+    /// Handles the timer of a follower's fetch session. The deadline may have moved since the timer was set.
     pub(crate) fn session_due(&mut self, env: &mut Env, follower: BrokerId) {
         if let Some((_, alarm)) = self.sessions.get_mut(&follower) {
             *alarm = Alarm::default();
@@ -179,7 +186,8 @@ impl Partitions {
         }
     }
 
-    /// Reads what has news, and replies if that is worth it or due.
+    /// Reads the updated partitions of a follower's session, and replies if there is enough to send or the
+    /// fetch's deadline has passed.
     fn serve(&mut self, env: &mut Env, follower: BrokerId) {
         let Some((session, alarm)) = self.sessions.get_mut(&follower) else { return };
         let reply = session.advance(env.clock().mono, &mut Led { env, cells: &mut self.cells, follower });
@@ -191,7 +199,7 @@ impl Partitions {
     }
 }
 
-/// The partitions of a node, as a follower's session reads them.
+/// The host through which a follower's fetch session reads this node's partitions.
 struct Led<'a> {
     env: &'a mut Env,
     cells: &'a mut Cells,
@@ -203,7 +211,8 @@ impl Leader for Led<'_> {
     type Batches = Batches;
     type Payload = Batches;
 
-    /// Between two looks other threads of the node go on, now and then, and cells change.
+    /// Sometimes simulates a preemption before the session's second scan, so that cells can change between the
+    /// two scans as on a multi-threaded node. Returns `false` if the scan is postponed.
     fn begin_look(&mut self, is_second: bool) -> bool {
         let pause = if is_second { self.env.preemption() } else { None };
         if let Some(pause) = pause {

@@ -1,6 +1,8 @@
-//! The schema registry at a simulated node: the product's tasks and coordinator, in the place of the broker's handler.
+//! The schema registry on a simulated node. Runs the production registry tasks and schema coordinator, in place
+//! of the broker's request handler.
 //!
-//! Only the leader answers. Whole nodes also pass calls on, and have a cache.
+//! Only the leader of the schemas topic serves requests. Forwarding and caching are covered by the full-node
+//! driver.
 
 use super::cell::coordinate;
 use super::meta::Then;
@@ -22,18 +24,21 @@ use std::sync::Arc;
 pub(crate) const PARTITION: TopicPartition =
     TopicPartition { topic_id: SCHEMAS_TOPIC_ID, partition: PartitionIndex(0) };
 
-/// How long a task takes at most. Other changes overtake its proposal meanwhile.
+/// The maximum simulated duration of a registry task. Other changes can overtake the task's proposal during
+/// that time.
 const TASK_MAX: Time = 30 * MILLI;
 
-/// A call of the REST API at a node.
+/// A request to the schema registry's REST API that a node is processing.
 #[derive(Debug)]
 pub(crate) struct SchemaWork {
     caller: Caller,
     request: Arc<registry::Request>,
-    /// `None` until its task has run on the present state.
+    /// The change that the request proposes. `None` until the request's task has run on the registry's current
+    /// state.
     proposal: Option<Proposal>,
 }
 
+/// Subject permissions that allow every operation.
 struct AllRights;
 
 impl Rights for AllRights {
@@ -63,7 +68,8 @@ impl Process {
         }
     }
 
-    /// The active controller waits for the producers' topic: then enough brokers have registered for all replicas.
+    /// Creates the schemas topic if it is missing and this node is the active controller. Does nothing until
+    /// the workload's topic exists, which shows that enough brokers have registered for all replicas.
     fn create_schemas_topic(&mut self, env: &mut Env) {
         let image = self.meta.image();
         if image.topic(SCHEMAS_TOPIC).is_some() || image.topic(TOPIC).is_none() {
@@ -87,7 +93,8 @@ impl Process {
         }
     }
 
-    /// Runs the task of a call, or lets its proposal wait for as long as that task has taken.
+    /// Runs the registry task of a request. If the task has already produced a proposal, delays that proposal
+    /// to simulate the task's duration.
     pub(super) fn schema_work(&mut self, env: &mut Env, work: SchemaWork) {
         if work.proposal.is_some() {
             let (number, at) = (env.fresh(), env.now + env.load_delay().min(TASK_MAX));
@@ -114,10 +121,11 @@ impl Process {
         });
     }
 
-    /// Hands a proposal to the coordinator. The task of a stale one runs again.
+    /// Submits a delayed proposal to the schema coordinator. If the proposal is stale, the request's task runs
+    /// again.
     pub(super) fn propose_schema_change(&mut self, env: &mut Env, number: u64) {
-        let mut work = self.schema_proposals.remove(&number).expect("a proposal is due once");
-        let proposal = work.proposal.take().expect("only proposals wait");
+        let mut work = self.schema_proposals.remove(&number).expect("a proposal's timer fires only once");
+        let proposal = work.proposal.take().expect("only requests with a proposal are delayed");
         let write = Write(proposal.change().clone()).into_request();
         let cell = self.partitions.cells.get_mut(&PARTITION);
         coordinate::<SchemaCoordinator>(env, cell, write, move |env, reply| match Write::answer(reply) {

@@ -1,14 +1,15 @@
-//! The segments of a simulated log, as far as retention and uploads look at them.
+//! Models the segments of a simulated log, with only the details that retention and uploads need.
 
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;
 use highwater_core::retention::SegmentSummary;
 use highwater_core::time::Timestamp;
 
-/// There is always one; the last is the active one.
+/// The summaries of a simulated log's segments, oldest first. There is always at least one, and the last is the
+/// active segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Segments {
-    /// `segment.bytes`
+    /// The size limit of a segment (`segment.bytes`).
     pub(crate) bytes_max: u64,
     all: Vec<SegmentSummary>,
 }
@@ -41,7 +42,8 @@ impl Segments {
         active.max_timestamp = active.max_timestamp.max(header.max_timestamp);
     }
 
-    /// The log was cut to `end`, and has these batches left.
+    /// Updates the segments after the log was truncated to `end`. `remaining` yields the headers of the batches
+    /// that are still in the log.
     pub(crate) fn truncate<'a>(&mut self, end: Offset, left: impl Iterator<Item = &'a BatchHeader>) {
         self.all.retain(|segment| segment.base_offset <= end);
         let base = self.all.pop().map_or(end, |cut| cut.base_offset);
@@ -49,7 +51,7 @@ impl Segments {
         left.filter(|header| header.base_offset >= base).for_each(|header| self.append(header));
     }
 
-    /// Drops the segments before `start`. If that is all of them, a new one begins.
+    /// Drops the segments that end at or before `start`. If none remains, starts a new empty segment.
     pub(crate) fn advance_start(&mut self, start: Offset) {
         let end = self.active().next_offset;
         self.all.retain(|segment| segment.next_offset > start);

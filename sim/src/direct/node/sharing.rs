@@ -1,5 +1,7 @@
-//! Share groups beside the partitions that a simulated node leads: the cells of the node, with their way to the group's state.
-//! The group has no topic for dead letters: whole nodes write those.
+//! Serves the share group on the partitions that a simulated node leads. Runs the production share cells, and
+//! routes their requests to the share coordinator.
+//!
+//! The group has no dead-letter topic; the full-node driver covers dead letters.
 
 use super::cell::{Cell, Cells, Waiter, coordinate};
 use super::config::NodeConfig;
@@ -33,25 +35,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The topic that the states of share groups are kept in.
+/// The internal topic in which the share coordinator persists the state of share groups.
 pub(crate) use highwater_core::coordinator::internal_topics::SHARE_STATE_TOPIC;
 
-/// The group of a run.
+/// The id of the only share group in a run.
 const GROUP: &str = "sharers";
 
-/// The special timestamp of ListOffsets for the end of a partition.
+/// The special `ListOffsets` timestamp that requests the latest offset of a partition.
 const LATEST: i64 = -1;
 
-/// How long a member has its records, by the settings of every run.
+/// How long a member holds the lock on acquired records. Matches `group.share.record.lock.duration.ms` in the
+/// settings of every run.
 pub(crate) const LOCK_DURATION: Duration = Duration::from_secs(1);
 
-/// More than any step needs.
+/// The maximum number of times that share fetches are advanced in one step. Exceeding it indicates a livelock.
 const LOOKS_MAX: usize = 1_000;
 
-/// How long the answer of a group's keeper may take.
+/// How long a node waits for the share coordinator's reply before the request times out.
 const ANSWER_TIME_MAX: Time = 2_000 * MILLI;
 
-/// Asks the keeper beside a partition of this node.
+/// Submits a request to the share coordinator in the local partition `cell`, and calls `on_reply` with the
+/// reply.
 pub(crate) fn ask_keeper(
     env: &mut Env,
     cell: Option<&mut Cell>,
@@ -65,14 +69,16 @@ pub(crate) fn ask_keeper(
     }
 }
 
-/// Where the share group of a run begins.
+/// The ground truth about the offset at which the run's share group starts in each partition.
 #[derive(Debug)]
 pub(crate) struct Begins {
-    /// Its setting.
+    /// The share group's offset reset policy.
     pub(crate) with: ShareBegin,
-    /// How many partitions its topic had when the group began with it.
+    /// The number of partitions that the topic had when the share group first loaded its state for one of them.
+    /// `None` before that.
     partitions: Option<usize>,
-    /// Where it began by its setting, as far as that is known. What the newest leader chose counts.
+    /// The start offset that the reset policy gave in each partition, with the epoch of the leader that chose
+    /// it. The choice of the newest leader wins.
     at: SortedMap<TopicPartition, (Option<LeaderEpoch>, Offset)>,
 }
 
@@ -83,14 +89,15 @@ impl Default for Begins {
 }
 
 impl Begins {
-    /// From where on every record is the group's. Of a partition that came later that is the first.
+    /// Returns the first offset that the share group must consume in a partition. That is 0 if the partition
+    /// was added after the group started, or if no start offset is recorded.
     pub(crate) fn first_of(&self, id: TopicPartition) -> Offset {
         let is_later = self.partitions.is_some_and(|count| id.partition.0 as usize >= count);
         self.at.get(&id).map(|(_, at)| *at).filter(|_| !is_later).unwrap_or_default()
     }
 }
 
-/// What a step can reach.
+/// The parts of a node that share group code can access during one step.
 pub(crate) struct Around<'a> {
     pub(crate) env: &'a mut Env,
     pub(crate) cells: &'a mut Cells,
@@ -104,47 +111,50 @@ impl Around<'_> {
     }
 }
 
-/// Who waits for an acknowledgement: a fetch, for what it says of one partition.
+/// Identifies who waits for the result of an acknowledgement: the id of the share fetch that carried it, and
+/// the partition.
 type Asker = (u64, TopicPartition);
 
-/// A cell with what tells it from those before it.
+/// A partition's share cell, with an id that distinguishes it from earlier share cells of that partition.
 #[derive(Debug)]
 struct Beside {
     number: u64,
     cell: cell::ShareCell<Asker, u64>,
 }
 
-/// A fetch that is not answered yet.
+/// A share fetch request that has not been answered yet.
 #[derive(Debug)]
 struct Fetch {
     wanted: Rc<ShareWanted>,
     cell: ShareFetchCell<Caller>,
 }
 
-/// A question to a group's keeper.
+/// A request to the share coordinator whose reply has not arrived yet.
 #[derive(Debug)]
 struct Asked {
     partition: TopicPartition,
     number: u64,
-    /// What is to be stored. A claim has none.
+    /// The revision of the state that the request writes, or `None` if the request claims ownership of the
+    /// share partition.
     revision: Option<Revision>,
 }
 
-/// What one life of a node does for the share group.
+/// The share sessions, share cells and pending share requests of one incarnation of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
     sessions: ShareSessions,
     cells: SortedMap<TopicPartition, Beside>,
     fetches: SortedMap<u64, Fetch>,
     asked: SortedMap<u64, Asked>,
-    /// Fetches that may have something by now.
+    /// The ids of the pending share fetches that may be able to make progress.
     ready: VecDeque<u64>,
+    /// The last id that was assigned to a fetch, a share cell or a coordinator request.
     last: u64,
-    /// The settings of the group, as those of the broker give them.
+    /// The share group's settings, derived from the broker's settings.
     config: ShareGroupConfig,
 }
 
-/// What a fetch sees of a partition.
+/// The result of reading one partition for a share fetch, before the fetch acquires any records.
 struct Look {
     partition: TopicPartition,
     giver: Giver,
@@ -152,23 +162,25 @@ struct Look {
     end: Offset,
     batches: Vec<(Offset, Offset)>,
     bytes: usize,
-    /// The object store has not answered yet.
+    /// Whether the read is still waiting for the object store.
     is_later: bool,
 }
 
 impl Shares {
-    /// Those of a process that has just begun. An answer to the one before must not find a question of this one.
+    /// Creates the share state of a process that has just started. Ids start at a number derived from `seed`,
+    /// so that a reply to the previous incarnation matches no request of this one.
     pub(crate) fn new(node: &NodeConfig, seed: u64) -> Self {
         let config = MetadataImage::default().share_group_config(broker_of(0), &node.settings, GROUP);
         Self { last: first_number(seed), config, ..Self::default() }
     }
 
-    /// Up to where the group has finished with a partition that this node leads.
+    /// Returns the offset before which the share group has finished all records of `partition`, or `None` if
+    /// this node does not serve that share partition.
     pub(crate) fn finished(&self, partition: TopicPartition) -> Option<Offset> {
         Some(self.cells.get(&partition)?.cell.machine()?.runs().start())
     }
 
-    /// A member's request: it says what became of records, and takes others.
+    /// Handles a member's share fetch, which acknowledges earlier records and acquires new ones.
     pub(crate) fn request(&mut self, around: &mut Around<'_>, caller: Caller, request: ShareRequest) {
         let client = caller.0;
         let key = (GROUP.to_owned(), format!("member-{client}"));
@@ -219,13 +231,13 @@ impl Shares {
         }
     }
 
-    /// A fetch has waited long enough.
+    /// Handles the expiry of a share fetch's deadline.
     pub(crate) fn fetch_due(&mut self, around: &mut Around<'_>, fetch: u64) {
         self.ready.push_back(fetch);
         self.run(around);
     }
 
-    /// A deadline of a cell has passed, or moved.
+    /// Handles the timer of a partition's share cell. The deadline may have moved since the timer was set.
     pub(crate) fn due(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
         let now = around.env.clock();
         if let Some(Beside { cell, .. }) = self.cells.get_mut(&partition)
@@ -240,7 +252,7 @@ impl Shares {
         self.run(around);
     }
 
-    /// A partition has news for those who wait.
+    /// Advances the share fetches that wait on `partition`, after its watch has fired.
     pub(crate) fn woken(&mut self, around: &mut Around<'_>, partition: TopicPartition, watch: u64) {
         if let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) {
             cell.watch_fired(watch);
@@ -249,7 +261,7 @@ impl Shares {
         }
     }
 
-    /// The object store has answered a read.
+    /// Advances the share fetches that wait on `partition`, after a read from the object store has completed.
     pub(crate) fn store_answered(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
         if let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) {
             cell.store_watch_fired();
@@ -258,11 +270,11 @@ impl Shares {
         }
     }
 
-    /// Looks at the fetches that may have something.
+    /// Advances the share fetches in the `ready` queue until the queue is empty.
     fn run(&mut self, around: &mut Around<'_>) {
         for looked in 0.. {
             let Some(fetch) = self.ready.pop_front() else { return };
-            assert!(looked < LOOKS_MAX, "fetches wake each other for ever");
+            assert!(looked < LOOKS_MAX, "livelock: share fetches keep waking each other");
             self.advance(around, fetch);
         }
     }
@@ -275,7 +287,8 @@ impl Shares {
         }
     }
 
-    /// What there is in a partition. Whoever asks first has the group's state claimed.
+    /// Reads the batches that a share fetch could acquire from `partition`. The first read in a leader epoch
+    /// opens a share cell, which requests ownership of the group's state.
     fn look(
         &mut self,
         around: &mut Around<'_>,
@@ -287,7 +300,7 @@ impl Shares {
         if known.is_none_or(|known| known.cell.is_spent(leader_epoch)) {
             self.begin(around, partition, leader_epoch);
         }
-        let beside = self.cells.get_mut(&partition).expect("it was just put there");
+        let beside = self.cells.get_mut(&partition).expect("the share cell exists or was just opened");
         let number = u64::from(around.env.here.life) << 32 | beside.number;
         let giver = Giver { leader_epoch, number };
         let nothing = Look {
@@ -329,7 +342,7 @@ impl Shares {
                     ..nothing
                 })
             }
-            // The group waits until an operator has put the object back.
+            // An object in the store is damaged or missing. The group waits until an operator restores it.
             Err(ErrorCode::CorruptMessage)
                 if around.cells[&partition].replica().cold_pointer(at).is_some() =>
             {
@@ -341,7 +354,7 @@ impl Shares {
                 self.do_tasks(around, partition);
                 self.look(around, partition, limit)
             }
-            // A new leader does not know yet how much is committed.
+            // A new leader does not know the high watermark yet.
             Err(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
                 Ok(Look { at: Some(at), ..nothing })
             }
@@ -357,7 +370,7 @@ impl Shares {
         self.last += 1;
         let config = ShareGroupConfig {
             begins_at: around.env.truth.begins.with,
-            // Answers may be lost, and no member sees the records that were in them.
+            // No delivery limit: responses can be lost, and then no member sees the records in them.
             deliveries_max: u16::MAX,
             ..self.config.clone()
         };
@@ -385,7 +398,7 @@ impl Shares {
         }
     }
 
-    /// Does what follows from the steps of a cell so far.
+    /// Re-arms the timer of a partition's share cell, and runs the cell's pending tasks.
     fn do_tasks(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
         let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) else { return };
         if let Some(next) = cell.deadline_to_arm() {
@@ -402,13 +415,14 @@ impl Shares {
                     let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) else { break };
                     self.ready.extend(std::iter::from_fn(|| cell.take_waiting()));
                 }
-                ShareTask::Bury(_) => unreachable!("the group has no topic for dead letters"),
+                ShareTask::Bury(_) => unreachable!("the group has no dead-letter topic"),
                 ShareTask::Paused => {}
             }
         }
     }
 
-    /// Asks the keeper of the group's state. The answer comes back with [`Shares::answered`].
+    /// Sends a request to the group's share coordinator. [`NodeShareState::handle_coordinator_reply`] receives
+    /// the reply or the timeout.
     fn ask(
         &mut self,
         around: &mut Around<'_>,
@@ -442,7 +456,8 @@ impl Shares {
         around.env.send_to(leader, message);
     }
 
-    /// What the keeper of the group's state has answered, or that nothing was heard of it.
+    /// Handles the share coordinator's reply to a request. `reply` is an error if the coordinator was
+    /// unavailable or the request timed out.
     pub(crate) fn answered(
         &mut self,
         around: &mut Around<'_>,
@@ -483,7 +498,7 @@ impl Shares {
     }
 }
 
-/// What one fetch reaches while it advances.
+/// The host through which one share fetch reads partitions and acquires records.
 struct Reading<'a, 'b> {
     shares: &'a mut Shares,
     around: &'a mut Around<'b>,
@@ -496,7 +511,7 @@ impl ShareLeader for Reading<'_, '_> {
     type Records = Option<Giver>;
 
     fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Caller>) -> T) -> T {
-        step(&mut self.shares.fetches.get_mut(&self.number).expect("it stays until it is answered").cell)
+        step(&mut self.shares.fetches.get_mut(&self.number).expect("a share fetch stays pending until its response is sent").cell)
     }
 
     fn now(&self) -> Instant {
@@ -549,7 +564,8 @@ impl ShareLeader for Reading<'_, '_> {
     }
 }
 
-/// O33: operators see each record that a member holds or that pauses, with its deliveries and its time.
+/// Checks O33: the stats that operators see cover every record that is acquired or waiting for a retry, with
+/// its delivery count and its time.
 fn figures_add_up(machine: &SharePartition, now: Now) -> Result<(), String> {
     let figures = machine.figures(now);
     let delivered: usize = figures.deliveries.values().sum();
@@ -560,10 +576,11 @@ fn figures_add_up(machine: &SharePartition, now: Now) -> Result<(), String> {
     if is_sound {
         return Ok(());
     }
-    Err(format!("members hold {} records, and operators see {figures:?}", machine.held()))
+    Err(format!("members hold {} records, but the stats report {figures:?}", machine.held()))
 }
 
-/// Where the group begins if nothing is kept of it, and where the log does.
+/// Returns the share group's start offset and the partition's log start offset. The start offset comes from the
+/// reset policy; it is 0, and irrelevant, if `persisted` already has one.
 fn begin(
     around: &mut Around<'_>,
     cell: &cell::ShareCell<Asker, u64>,

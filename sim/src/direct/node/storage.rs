@@ -1,7 +1,7 @@
-//! A partition's log on a simulated disk, as the partition's cell uses it.
+//! A partition's log on a simulated disk, and the log interface through which the partition's cell accesses it.
 //!
-//! A crash may fall between any two disk operations: from then on the disk owes every outcome, so that nothing is stored
-//! and nothing leaves.
+//! A crash can happen between any two disk operations. After the crash every operation stays pending forever,
+//! so nothing more is stored and no result leaves the node.
 
 use super::store::SimLog;
 use crate::direct::env::{Env, Hook};
@@ -12,22 +12,25 @@ use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::{CutReason, Producers};
 use highwater_core::time::Now;
 
-/// A log with what its disk has to do for it.
+/// A partition's simulated log, with the state of its disk operations.
 #[derive(Debug)]
 pub(crate) struct Storage {
     pub(crate) id: TopicPartition,
     pub(crate) log: SimLog<StampedBatch>,
-    /// The append whose outcome the disk owes.
+    /// The batch of a slow append that has not completed yet.
     owed: Option<StampedBatch>,
-    /// How often the log was cut: a flush that began before a cut covers less than it noted.
+    /// The number of truncations and resets of the log. It invalidates a flush that started before a
+    /// truncation, whose recorded end offset may be too high.
     truncations: u32,
-    /// The number of its cell. A flush of a log that was set aside says nothing about the one in its place.
+    /// The instance id of the cell that owns this log. It prevents a late flush of a discarded log from
+    /// counting for the replacement log.
     cell_number: u64,
-    /// An operation has failed: no other succeeds in this life (ST-05, KIP-858).
+    /// Whether a disk operation on this log has failed. Every later append and flush in this incarnation then
+    /// fails too (ST-05, KIP-858).
     has_failed: bool,
 }
 
-/// The storage in the present step.
+/// Gives a partition's cell access to its simulated log and disk during one step.
 #[derive(Debug)]
 pub(crate) struct Disk<'a> {
     pub(crate) storage: &'a mut Storage,
@@ -39,24 +42,25 @@ impl Storage {
         Self { id, log, cell_number, owed: None, truncations: 0, has_failed: false }
     }
 
-    /// Where the log ends once the disk owes nothing.
+    /// Returns the end offset that the log will have once the pending append, if any, completes.
     pub(crate) fn next_end(&self) -> Offset {
         self.owed.as_ref().map_or(self.log.end(), |batch| batch.header.next_offset())
     }
 
-    /// Whether an operation has failed.
+    /// Whether a disk operation on this log has failed.
     pub(crate) const fn has_failed(&self) -> bool {
         self.has_failed
     }
 }
 
 impl Disk<'_> {
-    /// A slow append has come back.
+    /// Completes a slow append by writing its batch. Returns the new log end offset on success.
     pub(crate) fn append_comes_back(&mut self) -> LogResult<Offset> {
         self.storage.owed.take().map_or(LogResult::Owed, |batch| self.store(batch))
     }
 
-    /// A flush has come back: up to where the log is durable, unless it was cut meanwhile.
+    /// Completes a flush, and returns the offset up to which the log is durable. The result stays pending if
+    /// the process has crashed, or if the log was truncated or replaced since the flush started.
     pub(crate) fn flushed(
         &mut self,
         through: Offset,
@@ -79,7 +83,8 @@ impl Disk<'_> {
         LogResult::Done(self.storage.log.flushed().min(through))
     }
 
-    /// Whether the log fails at this operation, or has before; the node goes on without it.
+    /// Whether `operation` must fail, because a log failure is injected now or the log has failed earlier. The
+    /// node keeps running without the log.
     fn fails(&mut self, operation: &str) -> bool {
         if !self.storage.has_failed && std::mem::take(&mut self.env.disks[self.env.here.node].log_fails) {
             self.storage.has_failed = true;
@@ -111,8 +116,9 @@ impl Disk<'_> {
         LogResult::Done(self.storage.log.end())
     }
 
-    /// Gives a log that has only deleted records the hash of the committed ones. A leader has no epochs of deleted records,
-    /// so it cannot tell a follower that it has other ones there.
+    /// If all records in the log lie before the true log start offset, replaces the log's prefix hash with that
+    /// of the committed records. A leader keeps no epochs for deleted records, so it cannot tell a follower
+    /// that their logs diverge there.
     fn forget_deleted_history(&mut self) {
         let end = self.storage.log.end();
         let known = self.env.truth.partitions.get_mut(&self.storage.id);
@@ -123,7 +129,8 @@ impl Disk<'_> {
         }
     }
 
-    /// A cut of the log: false if the process died before it.
+    /// Accounts for a truncation or reset of the log, and records `description` as a key event. Returns `false`
+    /// if the process has crashed before the operation.
     fn cuts(&mut self, what: std::fmt::Arguments<'_>) -> bool {
         self.env.tell(what);
         let is_done = self.env.disk_operation();
@@ -133,7 +140,8 @@ impl Disk<'_> {
 }
 
 impl Log for Disk<'_> {
-    /// A write ends with the first batch that is slow or fails. A crash may fall between any two of its batches.
+    /// Appends batches up to and including the first that is slow or fails. A crash can happen between any two
+    /// batches.
     fn append(&mut self, _now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>) {
         for (index, batch) in batches.iter().enumerate() {
             let outcome = self.begin_append(batch.clone());
@@ -152,7 +160,7 @@ impl Log for Disk<'_> {
         reason: CutReason,
     ) -> LogResult<(Offset, Option<Producers>)> {
         let name = self.env.truth.name_of(self.storage.id);
-        if !self.cuts(format_args!("cuts {name} to {to}: {reason:?}")) {
+        if !self.cuts(format_args!("truncates {name} to {to}: {reason:?}")) {
             return LogResult::Owed;
         }
         let log = &mut self.storage.log;
@@ -163,7 +171,7 @@ impl Log for Disk<'_> {
 
     fn start_over(&mut self, _now: Now, at: Offset, reason: CutReason) -> LogResult<()> {
         let name = self.env.truth.name_of(self.storage.id);
-        if !self.cuts(format_args!("starts {name} over at {at}: {reason:?}")) {
+        if !self.cuts(format_args!("resets the log of {name} to {at}: {reason:?}")) {
             return LogResult::Owed;
         }
         let partition = self.storage.id;
@@ -176,12 +184,13 @@ impl Log for Disk<'_> {
         LogResult::Done(())
     }
 
-    /// What a disk of this driver notes, it notes at once.
+    /// Advances the log start offset. The simulated disk persists the new offset at once, so a successful
+    /// result is always `true`.
     fn advance_start(&mut self, _now: Now, to: Offset, _is_leader: bool) -> LogResult<bool> {
         if !self.env.disk_operation() {
             return LogResult::Owed;
         }
-        // The append of the batch in which the new start lies has failed.
+        // The append of the batch that contains the new start offset has failed.
         if self.storage.has_failed && to > self.storage.log.end() {
             return LogResult::Failed;
         }

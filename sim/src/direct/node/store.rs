@@ -1,7 +1,9 @@
-//! A simulated log: batches as opaque handles, a durable end, and what a crash leaves of the rest.
+//! An in-memory log for the direct driver. It holds batches as opaque handles, tracks the flushed offset, and
+//! models which unflushed batches survive a power loss.
 //!
-//! Each batch carries a running hash over itself and all before it, so that comparing two logs up to an offset is
-//! one comparison (O6). The epoch index that a scan would give is kept up with each append (O11).
+//! Each batch carries a prefix hash over itself and all earlier batches, so comparing two logs up to an offset
+//! takes one comparison (O6). Each append also updates the leader epoch index that a scan of the log would give
+//! (O11).
 
 use super::segments::Segments;
 use crate::shared::rng::Rng;
@@ -15,7 +17,7 @@ use highwater_core::quorum::LogBatch;
 use highwater_core::replica::{Epochs, LostRange, Producers};
 use std::collections::VecDeque;
 
-/// What a log keeps of a batch.
+/// A batch that a `SimLog` can store: a batch of a partition, or of the metadata log.
 pub(crate) trait Batch: Clone {
     fn header(&self) -> &BatchHeader;
 
@@ -42,21 +44,23 @@ impl Batch for LogBatch {
     }
 }
 
-/// A batch as it lies in a log. All replicas share its records' bytes.
+/// A batch in a simulated log, with its prefix hash and damage flag. All replicas share the bytes of its
+/// records.
 #[derive(Clone, Debug)]
 pub(crate) struct Stored<B> {
     pub(crate) batch: B,
-    /// Over this batch and all before it.
+    /// The hash of this batch and all earlier batches of the log.
     pub(crate) chain: u64,
-    /// The device holds something else than was written. Nobody knows before it is read.
+    /// Whether fault injection has damaged this batch on disk. The node detects the damage only when it reads
+    /// the batch.
     pub(crate) is_damaged: bool,
 }
 
-/// A batch of a partition's log.
+/// An entry of a partition's simulated log.
 pub(crate) type StoredBatch = Stored<StampedBatch>;
 
 impl<B: Batch> Stored<B> {
-    /// With the offset and epoch it was given.
+    /// Returns the batch's header, with the offset and leader epoch that the leader assigned.
     pub(crate) fn header(&self) -> &BatchHeader {
         self.batch.header()
     }
@@ -66,13 +70,13 @@ impl<B: Batch> Stored<B> {
     }
 }
 
-/// The first of these batches, as many as the limit allows, and how many bytes they have.
+/// Returns the leading batches of `entries` that fit within `limit`, and their total size in bytes.
 pub(crate) fn within<B: Batch>(limit: ReadLimit, read: Vec<Stored<B>>) -> (Vec<B>, usize) {
     let (count, bytes) = fitting(limit, &read);
     (read.into_iter().take(count).map(|stored| stored.batch).collect(), bytes)
 }
 
-/// How many of these batches a limit allows, and their size.
+/// Returns the number of leading batches of `entries` that fit within `limit`, and their total size in bytes.
 pub(crate) fn fitting<B: Batch>(limit: ReadLimit, read: &[Stored<B>]) -> (usize, usize) {
     let mut sum = 0;
     for (count, Stored { batch, .. }) in read.iter().enumerate() {
@@ -86,7 +90,7 @@ pub(crate) fn fitting<B: Batch>(limit: ReadLimit, read: &[Stored<B>]) -> (usize,
 }
 
 impl SimLog<StampedBatch> {
-    /// The producer state that a scan of the log gives.
+    /// Rebuilds the producer state by scanning all batches in the log.
     pub(crate) fn scanned_producers(&self) -> Producers {
         let mut producers = Producers::new();
         for batch in &self.batches {
@@ -95,15 +99,16 @@ impl SimLog<StampedBatch> {
         producers
     }
 
-    /// The records of a coordinator's log.
+    /// Decodes all records in the log, which must be the log of a coordinator.
     pub(crate) fn records(&self) -> Vec<Logged> {
         let read = |stored: &StoredBatch| records_of(&whole(&stored.batch), stored.header().base_offset);
         let batches = self.batches().map(read);
-        batches.flat_map(|read| read.expect("a coordinator's batch holds what was put into it").0).collect()
+        batches.flat_map(|read| read.expect("a coordinator's batch decodes").0).collect()
     }
 }
 
-/// The batch's bytes from the header on, copied: coordinators replay them.
+/// Copies a complete batch, including its header, into one contiguous buffer, for example for a coordinator to
+/// replay.
 pub(crate) fn whole(batch: &StampedBatch) -> Bytes {
     let mut bytes = BytesMut::with_capacity(batch.size_bytes());
     bytes.extend_from_slice(batch.head());
@@ -111,18 +116,19 @@ pub(crate) fn whole(batch: &StampedBatch) -> Bytes {
     bytes.freeze()
 }
 
-/// The number that a producer of the simulator wrote into a batch: the first bytes of its first record's value, which
-/// always lie in the same place (see `producer`).
+/// Returns the number that a simulated producer wrote into a batch, or 0 if the batch is too short. The number
+/// is the first 8 bytes of the first record's value, which are always at the same position (see `producer`).
 pub(crate) fn value_of(batch: &StampedBatch) -> u64 {
     let from = HEADER_BYTES + 7 - batch.head().len();
     let found = batch.rest().get(from..from + 8).and_then(|value| value.try_into().ok());
     found.map_or(0, u64::from_be_bytes)
 }
 
-/// The hash of a log in which nothing was written yet.
+/// The prefix hash of a log to which nothing was ever appended.
 pub(crate) const CHAIN_EMPTY: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// The hash behind a batch, given the hash before it.
+/// Computes the prefix hash of a log up to and including the batch with `header`, given the hash of the log
+/// `before` that batch.
 pub(crate) fn chain(before: u64, header: &BatchHeader) -> u64 {
     let mix = |hash: u64, word: u64| {
         let mixed = (hash ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
@@ -133,18 +139,18 @@ pub(crate) fn chain(before: u64, header: &BatchHeader) -> u64 {
     mix(mix(before, place), body)
 }
 
-/// One partition's log on one node's disk.
+/// The simulated log of one partition, or of the metadata, on one node's disk.
 #[derive(Clone, Debug)]
 pub(crate) struct SimLog<B> {
     start: Offset,
     batches: VecDeque<Stored<B>>,
-    /// The hash before the first batch that is kept.
+    /// The prefix hash of the log before its first retained batch.
     chain_before: u64,
-    /// Where the first batch that is kept begins, and an empty log ends.
+    /// The base offset of the first retained batch, or the end offset if the log is empty.
     base: Offset,
     flushed: Offset,
     epochs: Epochs,
-    /// Most logs never were, and need no search.
+    /// Whether a batch of this log was ever damaged. Most logs never are, and can skip the search for damage.
     was_damaged: bool,
     pub(crate) segments: Segments,
     appended_bytes: u64,
@@ -175,12 +181,13 @@ impl<B: Batch> SimLog<B> {
         self.batches.back().map_or(self.base, |last| last.next())
     }
 
-    /// What would survive a power cut.
+    /// Returns the offset before which all batches are flushed and would survive a power loss.
     pub(crate) const fn flushed(&self) -> Offset {
         self.flushed
     }
 
-    /// The size of all batches that it ever took.
+    /// Returns the total size of all batches ever appended to this log, including those that were removed
+    /// since.
     pub(crate) const fn appended_bytes(&self) -> u64 {
         self.appended_bytes
     }
@@ -189,15 +196,15 @@ impl<B: Batch> SimLog<B> {
         self.batches.iter()
     }
 
-    /// Adds a batch behind the last one; the hash behind it comes back.
+    /// Appends a batch at the end of the log, and returns the new prefix hash.
     pub(crate) fn append(&mut self, batch: B) -> u64 {
         let header = *batch.header();
-        assert_eq!(header.base_offset, self.end(), "appends are continuous");
+        assert_eq!(header.base_offset, self.end(), "appended batches must be contiguous");
         let before = self.batches.back().map_or(self.chain_before, |last| last.chain);
         let chain = chain(before, &header);
         if header.leader_epoch != self.epochs.latest() {
             let rises = self.epochs.assign(header.leader_epoch, header.base_offset);
-            assert!(rises, "the epochs of a log rise: {:?} behind {:?}", header, self.epochs.latest());
+            assert!(rises, "a log's epochs must increase: {:?} after {:?}", header, self.epochs.latest());
         }
         self.segments.append(&header);
         self.appended_bytes += batch.size_bytes() as u64;
@@ -205,7 +212,8 @@ impl<B: Batch> SimLog<B> {
         chain
     }
 
-    /// Damages one of the batches before `end` that are on the device. Whether there is one.
+    /// Marks one flushed batch before `end` as damaged; `selector` chooses which. Returns `false` if there is
+    /// no such batch.
     pub(crate) fn damage(&mut self, pick: usize, end: Offset) -> bool {
         let end = end.min(self.flushed);
         let count = self.batches.partition_point(|batch| batch.next() <= end);
@@ -217,7 +225,7 @@ impl<B: Batch> SimLog<B> {
         true
     }
 
-    /// The offsets of the first damaged batch at or behind `offset`.
+    /// Returns the offset range of the first damaged batch that contains or follows `offset`.
     pub(crate) fn damage_from(&self, offset: Offset) -> Option<LostRange> {
         if !self.was_damaged {
             return None;
@@ -226,7 +234,7 @@ impl<B: Batch> SimLog<B> {
         Some(LostRange { first: damaged.header().base_offset, next: damaged.next() })
     }
 
-    /// Cuts everything from `to` on.
+    /// Removes every batch that contains an offset at or after `to`.
     pub(crate) fn truncate(&mut self, to: Offset) {
         while self.batches.back().is_some_and(|last| last.next() > to) {
             self.batches.pop_back();
@@ -240,7 +248,8 @@ impl<B: Batch> SimLog<B> {
         self.segments.truncate(self.end(), self.batches.iter().map(Stored::header));
     }
 
-    /// Empties the log; it goes on at `at`. `chain_before` is the hash of what is committed before that.
+    /// Empties the log and restarts it at offset `at`. `hash_before_first` is the prefix hash of the committed
+    /// records before `at`, if that is known.
     pub(crate) fn reset(&mut self, at: Offset, chain_before: Option<u64>) {
         let chain_before = chain_before.unwrap_or_default();
         let segments = Segments::new(at, self.segments.bytes_max);
@@ -256,32 +265,32 @@ impl<B: Batch> SimLog<B> {
         };
     }
 
-    /// Takes another hash for all that it holds.
+    /// Overwrites the prefix hash at the end of the log, from which the hashes of later appends continue.
     pub(crate) fn rebase(&mut self, chain: u64) {
         *self.batches.back_mut().map_or(&mut self.chain_before, |last| &mut last.chain) = chain;
     }
 
-    /// Moves the log start; whole batches before it go.
+    /// Advances the log start offset, and drops the batches that lie entirely before it.
     pub(crate) fn advance_start(&mut self, to: Offset) {
         self.start = self.start.max(to);
         while self.batches.front().is_some_and(|first| first.next() <= self.start) {
-            let first = self.batches.pop_front().expect("the front was looked at");
+            let first = self.batches.pop_front().expect("the loop condition saw a first batch");
             self.chain_before = first.chain;
             self.base = first.next();
         }
         self.epochs.truncate_start(self.start);
         self.segments.advance_start(self.start);
-        // The new start is on the device at once, so no power cut may take the batch in which it lies.
+        // The new start offset is durable at once, so the batch that contains it must survive a power loss.
         let around = self.batches.front().filter(|first| first.header().base_offset < self.start);
         self.flushed = self.flushed.max(around.map_or(self.base, Stored::next));
     }
 
-    /// A flush that covered everything before `through` has come back.
+    /// Records the completion of a flush that covered all offsets before `through`.
     pub(crate) fn mark_flushed(&mut self, through: Offset) {
         self.flushed = self.flushed.max(through.min(self.end()));
     }
 
-    /// The power went: of what was not flushed, a prefix stays that the generator draws.
+    /// Simulates a power loss: only a random prefix of the unflushed batches survives.
     pub(crate) fn lose_power(&mut self, rng: &mut Rng) {
         let first = self.batches.partition_point(|batch| batch.next() <= self.flushed);
         let unflushed = self.batches.len() - first;
@@ -297,7 +306,8 @@ impl<B: Batch> SimLog<B> {
         self.flushed = self.end();
     }
 
-    /// The place of the first batch that ends behind `offset`. Nearly everybody asks for the log's end.
+    /// Returns the index of the first batch that contains or follows `offset`. Checks the tail first, because
+    /// most callers ask for an offset near the log end.
     pub(crate) fn position(&self, offset: Offset) -> usize {
         for back in 0..3 {
             let Some(before) = self.batches.len().checked_sub(back + 1) else { break };
@@ -308,14 +318,16 @@ impl<B: Batch> SimLog<B> {
         self.batches.partition_point(|batch| batch.next() <= offset)
     }
 
-    /// Batches from `from` to `end`, as many as fit, at least one if there is one.
+    /// Returns up to `batches_max` batches, starting with the batch that contains `from` and excluding any
+    /// batch that extends beyond `end`.
     pub(crate) fn read(&self, from: Offset, end: Offset, batches_max: usize) -> Vec<Stored<B>> {
         let at = self.position(from);
         let readable = self.batches.iter().skip(at).take(batches_max);
         readable.take_while(|batch| batch.next() <= end).cloned().collect()
     }
 
-    /// The hash of everything before `offset`; none if no batch begins or ends there or it is not kept.
+    /// Returns the hash of all batches before `offset`, or `None` if `offset` is not a batch boundary in the
+    /// retained log.
     pub(crate) fn chain_at(&self, offset: Offset) -> Option<u64> {
         if offset < self.base && self.batches.front().is_none_or(|first| offset < first.header().base_offset)
         {
@@ -334,7 +346,7 @@ impl<B: Batch> SimLog<B> {
         }
     }
 
-    /// The epoch index that a scan of the log gives.
+    /// Returns the leader epoch index that a scan of the log would give.
     pub(crate) const fn scanned_epochs(&self) -> &Epochs {
         &self.epochs
     }
@@ -361,12 +373,12 @@ mod tests {
     fn equal_prefixes_have_equal_hashes() {
         let (a, b) = (log(&[(0, 1), (0, 2), (1, 3)]), log(&[(0, 1), (0, 2), (2, 3)]));
         assert_eq!(a.chain_at(Offset(2)), b.chain_at(Offset(2)));
-        assert_ne!(a.chain_at(Offset(3)), b.chain_at(Offset(3)), "another epoch is another batch");
+        assert_ne!(a.chain_at(Offset(3)), b.chain_at(Offset(3)), "batches of different epochs have different hashes");
         assert_eq!(a.chain_at(Offset(4)), None);
         let mut c = a.clone();
         c.advance_start(Offset(2));
         assert_eq!(c.chain_at(Offset(2)), a.chain_at(Offset(2)));
-        assert_eq!(c.chain_at(Offset(1)), None, "what is gone cannot be compared");
+        assert_eq!(c.chain_at(Offset(1)), None, "deleted offsets have no hash");
         c.truncate(Offset(2));
         assert_eq!((c.end(), c.chain_at(Offset(2))), (Offset(2), a.chain_at(Offset(2))));
     }
@@ -378,7 +390,7 @@ mod tests {
             log.mark_flushed(Offset(2));
             log.lose_power(&mut Rng::new(seed));
             assert!(log.end() >= Offset(2) && log.end() <= Offset(4));
-            assert_eq!(log.flushed(), log.end(), "what is found after a start is on the device");
+            assert_eq!(log.flushed(), log.end(), "the batches that survive a power loss count as flushed");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The requests of transactional clients at a simulated node, in the place of the node's handlers.
+//! Handles the requests of transactional clients on a simulated node, in place of the real node's request
+//! handlers.
 
 use super::cell::{Cell, Cells, Waiter, coordinate};
 use super::store::whole;
@@ -27,7 +28,8 @@ fn find(image: &MetadataImage, (topic, index): NamedPartition) -> Option<TopicPa
     Some(TopicPartition { topic_id: image.topic(topic)?.id, partition: PartitionIndex(index) })
 }
 
-/// The partition whose leader answers a request.
+/// Returns the partition whose leader must handle a transactional client's request, or `None` if its topic does
+/// not exist.
 pub(crate) fn partition_of(image: &MetadataImage, ask: &Ask) -> Option<TopicPartition> {
     match ask.what {
         What::Init | What::Add(_) | What::AddGroup | What::End(_) => TRANSACTIONS.partition_of(image, ask.id),
@@ -47,6 +49,8 @@ pub(super) fn serve(env: &mut Env, cells: &mut Cells, image: &MetadataImage, cal
     }
 }
 
+/// Handles a transactional client's request in the cell that is responsible for it. Returns `None`, without
+/// responding, if this node cannot serve the request.
 fn serve_at(
     env: &mut Env,
     cell: &mut Cell,
@@ -160,7 +164,7 @@ fn read(env: &mut Env, cell: &mut Cell, offset: Offset) -> Result<Told, ErrorCod
     let (fetched, aborted) =
         cell.fetch_with_aborted(env, from, ReadLimit { bytes_max: 4000, at_least_one_batch: true })?;
     if matches!(fetched.origin, Origin::Later | Origin::StoreFails) {
-        // These reads do not wait. After an error, the client asks for the same offset again.
+        // These reads do not wait for the object store. After the error, the client retries the same offset.
         return Err(ErrorCode::KafkaStorageError);
     }
     Ok(Told::Read(Read {

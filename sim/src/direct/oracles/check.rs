@@ -1,4 +1,5 @@
-//! Oracles over one partition replica: what it derived from its log is what the log gives.
+//! Oracles for a single partition replica. They check the replica's state against its log, the metadata and the
+//! ground truth.
 
 use super::promises;
 use super::truth::Truth;
@@ -11,8 +12,9 @@ use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
 use highwater_core::replica::{Epochs, FetchOutcome, Role};
 
-/// What each step of a cell shows: whatever fails has failed on the disk, too (O45), and a follower promises what its
-/// disk holds (O44). The world hears how far a leader has committed.
+/// Checks a partition cell after each of its steps. A replica may fail only if its disk has failed or its log
+/// is damaged (O45), and a follower may report only records that its disk holds (O44). Also reports the
+/// progress of a leader's high watermark to the ground truth.
 pub(crate) fn after_step(env: &mut Env, cell: &mut Cell) {
     if !env.truth.is_checking {
         return;
@@ -25,7 +27,7 @@ pub(crate) fn after_step(env: &mut Env, cell: &mut Cell) {
     let is_damaged = cell.core().is_damaged() && cell.log().damage_from(Offset::ZERO).is_some();
     if cell.core().has_failed() && !cell.storage.has_failed() && !is_damaged {
         let name = env.truth.name_of(cell.id());
-        env.truth.complain("O45", format_args!("the log of {name} has failed, and its disk has not"));
+        env.truth.complain("O45", format_args!("the log of {name} has failed without a disk failure"));
     }
     if !env.has_died() {
         env.truth.judge("O44", promises::of_follower(cell.replica(), cell.log()));
@@ -37,13 +39,14 @@ pub(crate) fn after_step(env: &mut Env, cell: &mut Cell) {
     if has_moved && matches!(cell.replica().role(), Role::Leader(_)) {
         env.hooks.push(Hook::Committed { node: env.here.node, partition: cell.id() });
     } else if cell.core().has_failed() && (has_moved || env.hooks.iter().any(is_its_commit)) {
-        // A leader commits with the replica that takes over, or its commit wakes a fetch that meets the damage, or the next
-        // append fails. It gives way in the same step, so it leads no more when the hooks are looked at.
+        // A leader can commit and then fail in the same step: it commits together with the replica that takes
+        // over, or its commit wakes a fetch that finds the damage, or the next append fails. It no longer leads
+        // when the hooks are processed, so record the commit here.
         env.truth.committed(cell.id(), env.here.broker(), cell.log(), high_watermark);
     }
 }
 
-/// The partitions whose state has changed since the oracles last looked.
+/// Returns each partition whose state in `image` is not yet recorded in the ground truth, with that new state.
 pub(crate) fn changed_states(truth: &Truth, image: &MetadataImage) -> Vec<(TopicPartition, PartitionState)> {
     let mut changed = Vec::new();
     for (id, known) in &truth.partitions {
@@ -55,8 +58,9 @@ pub(crate) fn changed_states(truth: &Truth, image: &MetadataImage) -> Vec<(Topic
     changed
 }
 
-/// O9: ISR and ELR are replicas and apart; nobody fenced or stopping, and nobody whose log has failed, is in the ISR; O38:
-/// whoever is fenced leads nothing.
+/// Checks a partition's state in the metadata. O9: the ISR and the ELR are disjoint subsets of the replicas,
+/// and the ISR contains the leader, no replica with a failed log, and no fenced broker unless that is its only
+/// member. O38: a fenced broker does not lead.
 pub(crate) fn state_makes_sense(
     image: &MetadataImage,
     id: TopicPartition,
@@ -78,7 +82,7 @@ pub(crate) fn state_makes_sense(
         return wrong("a fenced broker is in the ISR");
     }
     if let Some(failed) = state.isr.iter().find(|broker| image.is_failed(id, **broker)) {
-        return wrong(&format!("the log of broker {failed} has failed, and it is in the ISR"));
+        return wrong(&format!("the log of broker {failed} has failed, but the broker is in the ISR"));
     }
     if state.leader.is_some_and(|leader| !state.isr.contains(&leader)) {
         return wrong("the leader is not in the ISR");
@@ -86,7 +90,8 @@ pub(crate) fn state_makes_sense(
     Ok(())
 }
 
-/// O10: a leader that knows of its own epoch counts everyone whom the controller may elect.
+/// Checks O10: a leader in the current epoch includes in its maximal ISR every member of the controller's ISR,
+/// because the controller may elect any of them.
 pub(crate) fn leader_counts_everyone(cell: &Cell, state: &PartitionState) -> Result<(), String> {
     let Role::Leader(leader) = cell.replica().role() else { return Ok(()) };
     if leader.leader_epoch != state.leader_epoch {
@@ -101,29 +106,31 @@ pub(crate) fn leader_counts_everyone(cell: &Cell, state: &PartitionState) -> Res
     }
 }
 
-/// O7: no follower is told to cut what its leader has, or is appending. A late copy of that answer would cut committed records.
+/// Checks O7: a leader does not reply `OutOfRange` to a follower whose fetch offset is in the leader's log,
+/// including a pending append. A delayed copy of such a reply would truncate committed records.
 pub(crate) fn cut_is_needed(leader: &Cell, offset: Offset, outcome: &FetchOutcome) -> Result<(), String> {
     let held = leader.replica().log_start()..=leader.storage.next_end();
     if matches!(outcome, FetchOutcome::OutOfRange { .. }) && held.contains(&offset) {
         return Err(format!(
-            "a follower at {offset} is told {outcome:?} by a leader that will hold {held:?}"
+            "a follower at {offset} receives {outcome:?} from a leader that will hold {held:?}"
         ));
     }
     Ok(())
 }
 
-/// O3: a broker that is fenced or stops calls no sequence wrong. Its successor may have the batches that it misses.
+/// Checks O3 when a broker rejects a batch as out of sequence: the broker must not be fenced or shutting down,
+/// because its successor may have the batches that it lacks.
 pub(crate) fn may_judge_sequences(image: &MetadataImage, broker: BrokerId) -> Result<(), String> {
     match image.broker(broker).filter(|known| !known.is_active()) {
         Some(known) => {
-            Err(format!("broker {broker} is {:?}, and calls a producer's sequence wrong", known.state))
+            Err(format!("broker {broker} is {:?}, but rejects a batch as out of sequence", known.state))
         }
         None => Ok(()),
     }
 }
 
-/// O11: the epoch index is what scanning the log gives; an election behind which nothing was written may stand at its
-/// end. O74 judges the epochs of what has left the disk.
+/// Checks O11: the replica's leader epoch index matches a scan of its local log. The index may also end with an
+/// epoch that has no records yet. O74 covers the epochs of records that are only in the object store.
 pub(crate) fn epochs_match_scan(cell: &Cell) -> Result<(), String> {
     let (start, end) = (cell.log().start().max(cell.replica().local_start()), cell.log().end());
     let on_disk = |epochs: &Epochs| {
@@ -136,14 +143,15 @@ pub(crate) fn epochs_match_scan(cell: &Cell) -> Result<(), String> {
     if on_disk(derived) == on_disk(scanned) {
         return Ok(());
     }
-    Err(format!("the epoch index is {derived:?}, the log gives {scanned:?}"))
+    Err(format!("the epoch index is {derived:?}, but a scan of the log gives {scanned:?}"))
 }
 
-/// O15: the producer state is what scanning the log gives. `image` is the newest one.
+/// Checks O15: the replica's producer state matches a scan of its log. `image` is the newest committed
+/// metadata.
 pub(crate) fn producers_match_scan(cell: &Cell, image: &MetadataImage) -> Result<(), String> {
     let is_whole = cell.log().start().0 == 0 && cell.replica().log_end() == cell.log().end();
     if !is_whole || cell.replica().producers_snapshot().is_none() {
-        return Ok(()); // batches below the log start may be remembered; an append is under way
+        return Ok(()); // The state may include deleted batches, or an append is in flight.
     }
     let scanned = cell.log().scanned_producers();
     let producers = cell.replica().producers();
@@ -153,8 +161,8 @@ pub(crate) fn producers_match_scan(cell: &Cell, image: &MetadataImage) -> Result
         cell.log().batches().for_each(|stored| model.read(stored.header(), stored.batch.content));
         model.compare(producers, Offset::ZERO, is_promoted)?;
     }
-    // The model knows no transactions. For them, the state must at least be what a restart would give.
-    // A promoted leader forgets the producers of a mirror's source before its log shows the promotion.
+    // The model does not cover transactions. For those, the state must at least match what a restart would
+    // rebuild. A promoted leader forgets the producers of a mirror's source before its log shows the promotion.
     let is_just_promoted = is_promoted && producers.are_own() && !scanned.are_own() && producers.is_empty();
     let may_forget = is_just_promoted || has_old_records(cell);
     let has_same_transactions = producers.first_unstable_offset() == scanned.first_unstable_offset()
@@ -162,18 +170,19 @@ pub(crate) fn producers_match_scan(cell: &Cell, image: &MetadataImage) -> Result
     if *producers == scanned || (may_forget && has_same_transactions) {
         return Ok(());
     }
-    Err(format!("the producers are {:?}, the log gives {scanned:?}", cell.replica().producers()))
+    Err(format!("the producers are {:?}, but a scan of the log gives {scanned:?}", cell.replica().producers()))
 }
 
-/// O24: what the coordinators hold is what their log gives, if both speak of the same end.
+/// Checks O24: the state of the cell's coordinators matches a replay of their log, provided that both are at
+/// the same end offset.
 pub(crate) fn coordinators_match_log(cell: &Cell) -> Result<(), String> {
     let coordinators = cell.core().coordinators();
     coordinators.audit()?;
     if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&cell.log().records()) }
 }
 
-/// O24: after a fail-over the coordinator holds what replaying everything committed gives, once no more than that is in
-/// its log.
+/// Checks O24 after a failover: the group coordinator's state matches a replay of all committed records.
+/// Applies only once the coordinator's log ends at the true high watermark.
 pub(crate) fn coordinator_has_all(cell: &Cell, truth: &Truth) -> Result<(), String> {
     let Some(shard) = cell.core().coordinators().get::<GroupCoordinator>() else { return Ok(()) };
     let Some(held) = shard.durable().filter(|_| shard.is_settled()) else { return Ok(()) };
@@ -181,13 +190,14 @@ pub(crate) fn coordinator_has_all(cell: &Cell, truth: &Truth) -> Result<(), Stri
     else {
         return Ok(());
     };
-    // A leader that was deposed before it began may have as many records, but others. O1 judges who may lead with what.
+    // A leader that was deposed before it started to lead may have different records up to the same offset. O1
+    // checks the logs of actual leaders.
     if known.holds_all(cell.log(), cell.log().end()).is_err() {
         return Ok(());
     }
     match known.durable() {
         Some(committed) if held != committed => {
-            Err(format!("{}: the coordinator holds {held:?}, committed is {committed:?}", known.name))
+            Err(format!("{}: the coordinator holds {held:?}, but the committed state is {committed:?}", known.name))
         }
         _ => Ok(()),
     }

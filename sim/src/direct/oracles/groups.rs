@@ -1,26 +1,31 @@
-//! What is true of consumer groups: who owned what in which generation, and which commits were acknowledged.
+//! Oracles for consumer groups (O20, O22). Clients record their assignments, offset commits and offset fetches
+//! here, and each record is checked against the earlier ones.
 
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// A commit's place among those of its group: a coordinator takes none of a generation that is over, and what one
-/// member sends arrives in order or not at all. So a commit that was taken ends the chances of all before it, and of none
-/// behind it: those may have left before its answer came.
+/// The position of an offset commit in its group's commit order.
+///
+/// A coordinator rejects commits of past generations, and one member's commits arrive in order or not at all.
+/// An accepted commit therefore rules out all earlier commits, but no later commit: those may have been sent
+/// before its response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CommitId {
     pub(crate) generation: i32,
-    /// Counts all commits of a run, as they left.
+    /// The commit's sequence number among all commits of the run, in the order of sending.
     number: u64,
 }
 
-/// A committed offset as a register (O20).
+/// A model of a group's committed offset for one partition, as a register that all clients share (O20).
 #[derive(Debug, Default)]
 struct Register {
-    /// The last commit that was acknowledged.
+    /// The id and the offset of the latest acknowledged commit.
     acked: Option<(CommitId, i64)>,
-    /// Commits behind it whose outcome nobody knows: each may count.
+    /// The offsets of the commits after the acknowledged one whose outcome is unknown. Any of them may have
+    /// taken effect.
     unknown: SortedMap<CommitId, i64>,
 }
 
+/// The partition owners in a consumer group's recent generations, and the model of its committed offsets.
 #[derive(Debug, Default)]
 struct Group {
     newest_generation: i32,
@@ -28,15 +33,16 @@ struct Group {
     registers: SortedMap<i32, Register>,
 }
 
-/// What a reader of offsets may be told.
+/// An offset fetch that is in flight, with the offsets that its response may contain.
 #[derive(Debug)]
 struct Asked {
     group: String,
-    /// Of each partition: what was acknowledged when it asked, and what might have been written by then or since.
+    /// For each partition: its index, the offset that was acknowledged when the fetch was sent, and the offsets
+    /// of other commits that may have taken effect before or since.
     legal: Vec<(i32, Option<i64>, SortedSet<i64>)>,
 }
 
-/// The groups of a run.
+/// Tracks the assignments and offset commits of all consumer groups in a run, to check O20 and O22.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     groups: SortedMap<String, Group>,
@@ -49,15 +55,17 @@ impl Groups {
         if !self.groups.contains_key(group) {
             self.groups.insert(group.to_owned(), Group::default());
         }
-        self.groups.get_mut(group).expect("it was just put there")
+        self.groups.get_mut(group).expect("the group exists or was just inserted")
     }
 
-    /// The newest generation in which any member was given partitions.
+    /// Returns the newest generation in which a member of `group` received an assignment, or -1 if the group is
+    /// unknown.
     pub(crate) fn newest_generation(&self, group: &str) -> i32 {
         self.groups.get(group).map_or(-1, |known| known.newest_generation)
     }
 
-    /// A member was given partitions: nobody else has them in that generation (O22).
+    /// Records a member's assignment. Fails if another member owns one of the partitions in the same generation
+    /// (O22).
     pub(crate) fn owns(
         &mut self,
         group: &str,
@@ -66,7 +74,8 @@ impl Groups {
         partitions: &[i32],
     ) -> Result<(), String> {
         let known = self.group(group);
-        // a generation is logged once its members sync: one that was only announced may be announced again elsewhere
+        // A generation is logged once its members sync. A generation that was only announced may be announced
+        // again by another coordinator.
         known.newest_generation = known.newest_generation.max(generation);
         let owners = known.owners.entry(generation).or_default();
         for partition in partitions {
@@ -83,18 +92,18 @@ impl Groups {
         Ok(())
     }
 
-    /// Names a commit that is about to leave.
+    /// Allocates the id of an offset commit that is about to be sent.
     pub(crate) const fn next_commit(&mut self, generation: i32) -> CommitId {
         self.commits += 1;
         CommitId { generation, number: self.commits }
     }
 
-    /// A commit is under way: it may count from now on.
+    /// Records that an offset commit was sent. From now on an offset fetch may return its offsets.
     pub(crate) fn sent(&mut self, group: &str, id: CommitId, offsets: &[(i32, i64)]) {
         for (partition, offset) in offsets {
             let register = self.group(group).registers.entry(*partition).or_default();
             if register.acked.is_some_and(|(known, _)| id < known) {
-                continue; // of a generation that is over for certain
+                continue; // The commit belongs to a generation that has certainly ended.
             }
             register.unknown.insert(id, *offset);
             for asked in self.asked.values_mut().filter(|asked| asked.group == group) {
@@ -104,7 +113,8 @@ impl Groups {
         }
     }
 
-    /// A commit was acknowledged. `is_stale` if a later generation was known before it left (O22).
+    /// Records that an offset commit was acknowledged. Fails with O22 if `is_stale`, which means that a later
+    /// generation was known before the commit was sent.
     pub(crate) fn acked(
         &mut self,
         group: &str,
@@ -115,7 +125,7 @@ impl Groups {
         if is_stale {
             let newest = self.newest_generation(group);
             let what =
-                format!("{group}: a commit of generation {} is taken in generation {newest}", id.generation);
+                format!("{group}: a commit of generation {} is accepted in generation {newest}", id.generation);
             return Err(("O22", what));
         }
         for (partition, offset) in offsets {
@@ -128,7 +138,7 @@ impl Groups {
         Ok(())
     }
 
-    /// A member asks for committed offsets.
+    /// Records that a member has sent an offset fetch, and captures the offsets that the response may contain.
     pub(crate) fn asked(&mut self, request: u64, group: &str, partitions: &[i32]) {
         let known = self.group(group);
         let legal = partitions.iter().map(|partition| {
@@ -143,8 +153,9 @@ impl Groups {
         }
     }
 
-    /// It was told: never "none" after an acknowledged commit, and nothing but that commit, a later one, or one whose
-    /// outcome nobody knew.
+    /// Checks the response to an offset fetch (O20). Each offset must come from the last commit acknowledged
+    /// before the fetch, a later commit, or a commit with an unknown outcome. "No offset" is invalid after an
+    /// acknowledged commit.
     pub(crate) fn read(&mut self, request: u64, group: &str, read: &[(i32, i64)]) -> Result<(), String> {
         let Some(Asked { legal, .. }) = self.asked.remove(&request) else { return Ok(()) };
         for (partition, offset) in read {
@@ -175,7 +186,7 @@ mod tests {
     }
 
     fn acked(groups: &mut Groups, id: CommitId, offset: i64) {
-        groups.acked(GROUP, id, &[(0, offset)], false).expect("it is not stale");
+        groups.acked(GROUP, id, &[(0, offset)], false).expect("the commit is not stale");
     }
 
     fn may_read(groups: &mut Groups, offset: i64) -> bool {
@@ -190,7 +201,7 @@ mod tests {
         sent(&mut groups, 5, 174);
         acked(&mut groups, first, 125);
         assert!(may_read(&mut groups, 125) && may_read(&mut groups, 174));
-        assert!(!may_read(&mut groups, -1), "never none after an acknowledged commit");
+        assert!(!may_read(&mut groups, -1), "an offset must exist after an acknowledged commit");
     }
 
     #[test]
@@ -202,6 +213,6 @@ mod tests {
         sent(&mut groups, 2, 30);
         assert!(may_read(&mut groups, 20));
         assert!(!may_read(&mut groups, 10), "a member's commits keep their order");
-        assert!(!may_read(&mut groups, 30), "nobody takes a commit of a generation that is over");
+        assert!(!may_read(&mut groups, 30), "no coordinator accepts a commit of a past generation");
     }
 }

@@ -1,5 +1,6 @@
-//! O47: the lag of a group is what a reader would still get. A consumer group goes on where it has committed, a share group with
-//! what its coordinator keeps.
+//! Oracle O47: a group's reported lag equals the number of records that its members would still receive. A
+//! consumer group resumes at its committed offset, and a share group from the state that its coordinator has
+//! persisted.
 
 use crate::direct::node::cell::Cell;
 use crate::direct::run::TOPIC;
@@ -13,10 +14,11 @@ use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
 use highwater_core::replica::{FetchFrom, Isolation};
 use highwater_core::share::Undone;
 
-/// At the end of a run little is left. So many records more would be, if producers went on and nobody worked.
+/// The number of imaginary records added after a partition's end when a share group's lag is checked. Without
+/// them, little backlog would remain at the end of a run.
 const MORE: i64 = 100;
 
-/// Judges the lags of all groups that have a coordinator.
+/// Checks the lag of every consumer group and share group whose coordinator is loaded (O47).
 pub(crate) fn is_what_is_left(world: &World) -> Result<(), String> {
     for cell in world.nodes.iter().flat_map(|node| node.cells()) {
         let coordinators = cell.core().coordinators();
@@ -26,7 +28,7 @@ pub(crate) fn is_what_is_left(world: &World) -> Result<(), String> {
                 judge(world, group, partition(world, *index), |leader| {
                     let undone = Undone::from(Offset(committed.offset));
                     let (start, end) = readable(leader);
-                    // A new leader may begin with a high watermark from inside of a batch.
+                    // A new leader may start with a high watermark that lies inside a batch.
                     leader.log().chain_at(end)?;
                     Some((undone.offsets(start, end), left_to_consumer(leader, Offset(committed.offset))?))
                 })?;
@@ -56,7 +58,8 @@ pub(crate) fn is_what_is_left(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// `lag` says what the group is told, and what a reader gets, once a new leader knows what is committed.
+/// Checks a group's lag in one partition. Given the leader's cell, `lag` returns the reported lag and the
+/// number of records that a reader would receive, or `None` if they cannot be compared yet, as on a new leader.
 fn judge(
     world: &World,
     group: &str,
@@ -67,7 +70,7 @@ fn judge(
     match lag(leader) {
         Some((told, got)) if told != got => {
             let name = world.env.truth.name_of(leader.id());
-            Err(format!("{name}: the lag of {group} is {told}, and a reader would get {got} records"))
+            Err(format!("{name}: the lag of {group} is {told}, but a reader would receive {got} records"))
         }
         _ => Ok(()),
     }
@@ -88,12 +91,13 @@ fn readable(leader: &Cell) -> (Offset, Offset) {
     (leader.replica().log_start(), leader.replica().high_watermark())
 }
 
-/// How many records a consumer reads who begins at an offset.
+/// Counts the records that a consumer would read from `offset` to the high watermark. Returns `None` if a read
+/// fails.
 fn left_to_consumer(leader: &Cell, mut offset: Offset) -> Option<i64> {
     let mut records = 0;
     loop {
         if leader.replica().cold_pointer(offset).is_some() {
-            // O72 says that the store has each of these offsets.
+            // O72 checks that the object store has each of these offsets.
             records += leader.replica().local_start().0 - offset.0;
             offset = leader.replica().local_start();
         }

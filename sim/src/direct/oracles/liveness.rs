@@ -1,4 +1,5 @@
-//! After the faults: everything that was begun comes to an end, and everything that was acknowledged is read.
+//! The liveness oracles. After the faults have ended, every operation must complete and every acknowledged
+//! record must be read.
 
 use crate::direct::clients::{Client, member, migrant};
 use crate::direct::node::cell::Waiter;
@@ -13,16 +14,18 @@ use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::Role;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// How long it may take: ten times the longest time-out.
+/// The time that the cluster has to recover after the faults end: ten times the longest timeout.
 const CALM_MAX: Time = 60 * SECOND;
 
-/// How long a dead client may stay in its group: an election, its session and a rebalance, with room to spare.
+/// How long a dead client may remain in its group after the faults end: an election, a session timeout and a
+/// rebalance, plus a margin.
 const DEAD_MEMBER_MAX: Time = 20 * SECOND;
 
-/// How often it is looked whether all is well.
+/// The interval between two checks of whether the cluster has recovered.
 const LOOK: Time = 250 * MILLI;
 
-/// Runs a healed world until all is well, or for too long.
+/// Runs the simulation from time `from`, when the faults have ended, until all liveness properties hold.
+/// Reports a violation if they do not hold in time.
 pub(crate) fn run(world: &mut World, from: Time) {
     let mut at = from;
     let mut hindrances = Hindrances::default();
@@ -30,7 +33,7 @@ pub(crate) fn run(world: &mut World, from: Time) {
         at += LOOK;
         if !world.run(at) {
             if world.env.truth.violation().is_none() {
-                world.env.truth.complain("L11", "nothing is left to happen");
+                world.env.truth.complain("L11", "the event queue is empty");
             }
             return;
         }
@@ -54,11 +57,13 @@ pub(crate) fn run(world: &mut World, from: Time) {
     at_rest(world);
 }
 
+/// The code of an oracle whose check has failed, and a description of the failure.
 type Complaint = (&'static str, String);
 
-/// For each oracle: how many looks it failed, and what it said last.
+/// For each oracle, the number of liveness checks that it has failed, and its latest failure description.
 ///
-/// Members go on committing offsets, so the last look may meet an append that is under way. That would hide the lasting cause.
+/// The most frequent failure is reported rather than the last. Members keep committing offsets, so the last
+/// check may fail on an append in flight, which would hide the persistent cause.
 #[derive(Default)]
 struct Hindrances(SortedMap<&'static str, (u32, String)>);
 
@@ -71,15 +76,15 @@ impl Hindrances {
 
     fn most_frequent(&self) -> Complaint {
         let most = self.0.iter().max_by_key(|(_, (looks, _))| *looks);
-        let (oracle, (_, what)) = most.expect("a look has failed");
+        let (oracle, (_, what)) = most.expect("at least one check has failed");
         (oracle, what.clone())
     }
 }
 
-/// Whether everything has come right.
+/// Checks all liveness properties, and returns the first that does not hold yet.
 fn is_well(world: &World) -> Result<(), Complaint> {
     if let Some(node) = world.nodes.iter().find(|node| node.standing != Standing::Up) {
-        return Err(("L1", format!("node {} does not run", node.index + 1)));
+        return Err(("L1", format!("node {} is not running", node.index + 1)));
     }
     partitions_are_led(world)?;
     replicas_are_those_of_the_metadata(world)?;
@@ -98,7 +103,7 @@ fn is_well(world: &World) -> Result<(), Complaint> {
     world.store_is_tidy()
 }
 
-/// O31: no transaction stays open, and every payment has its receipt.
+/// Checks O31: no transaction remains open, and every payment of the transactional workload has its receipt.
 fn transactions_have_ended(world: &World) -> Result<(), Complaint> {
     let truth = &world.env.truth;
     if world.clients.iter().any(|client| matches!(client, Client::Transactor(_)))
@@ -121,7 +126,7 @@ fn transactions_have_ended(world: &World) -> Result<(), Complaint> {
     Ok(())
 }
 
-/// O35: the members of the share group bring every committed record to an end.
+/// Checks O35: the share group has finished every committed record.
 fn share_group_has_finished(world: &World) -> Result<(), Complaint> {
     if !world.clients.iter().any(|client| matches!(client, Client::Sharer(_))) {
         return Ok(());
@@ -138,18 +143,19 @@ fn share_group_has_finished(world: &World) -> Result<(), Complaint> {
     Ok(())
 }
 
-/// L2: every partition has a leader that serves, and all replicas are in sync. L6: they are equal.
+/// Checks that every partition has an active leader and all its replicas in sync (L2), has no uncommitted
+/// records (L3) and no unfinished reassignment (L5), and that its replicas are equal (L6).
 fn partitions_are_led(world: &World) -> Result<(), Complaint> {
     for (id, known) in &world.env.truth.partitions {
         let Some(state) = &known.state else { continue };
         if state.is_reassigned() {
-            return Err(("L5", format!("{} is still being moved: {state:?}", known.name)));
+            return Err(("L5", format!("{} is still being reassigned: {state:?}", known.name)));
         }
         let leaders = world.nodes.iter().filter(|node| {
             node.cell(*id).is_some_and(|cell| cell.replica().leader_epoch() == Some(state.leader_epoch))
         });
         if leaders.count() != 1 {
-            return Err(("L2", format!("{} is not led in epoch {}", known.name, state.leader_epoch)));
+            return Err(("L2", format!("{} has no single leader in epoch {}", known.name, state.leader_epoch)));
         }
         if state.isr.len() != state.replicas.len() {
             let what = format!(
@@ -166,7 +172,7 @@ fn partitions_are_led(world: &World) -> Result<(), Complaint> {
             replica.leader_epoch() == Some(state.leader_epoch) && replica.high_watermark() < replica.log_end()
         });
         if is_open {
-            let what = format!("{}: not all is committed; {}", known.name, standing(world, *id));
+            let what = format!("{}: not all records are committed; {}", known.name, standing(world, *id));
             return Err(("L3", what));
         }
         replicas_are_equal(world, *id)?;
@@ -177,7 +183,8 @@ fn partitions_are_led(world: &World) -> Result<(), Complaint> {
     Ok(())
 }
 
-/// L7: each node has the newest metadata. L2: it has the replicas that these give it, with their settings, and no others.
+/// Checks that every node has the newest metadata (L7), and hosts exactly the replicas that the metadata
+/// assigns to it, with the right settings (L2).
 fn replicas_are_those_of_the_metadata(world: &World) -> Result<(), Complaint> {
     let image = &world.env.truth.image;
     for node in &world.nodes {
@@ -202,13 +209,13 @@ fn replicas_are_those_of_the_metadata(world: &World) -> Result<(), Complaint> {
             }
         }
         if node.cells().count() != replicas {
-            return Err(("L2", format!("node {broker} keeps a replica that the metadata do not give it")));
+            return Err(("L2", format!("node {broker} hosts a replica that the metadata does not assign to it")));
         }
     }
     Ok(())
 }
 
-/// Where each replica stands.
+/// Describes the log end, high watermark and role of each replica of a partition, for a violation message.
 fn standing(world: &World, id: TopicPartition) -> String {
     let of_node = |node: &Node| {
         let cell = node.cell(id)?;
@@ -217,7 +224,7 @@ fn standing(world: &World, id: TopicPartition) -> String {
         let ends = match cell.replica().role() {
             Role::Leader(leader) => {
                 let known: Vec<_> = leader.follower_ends().collect();
-                format!("leads, counts {:?}, knows of {known:?}", leader.maximal_isr())
+                format!("leads, counts {:?}, has follower log ends {known:?}", leader.maximal_isr())
             }
             _ => at.unwrap_or_else(|| "fetches nothing".to_owned()),
         };
@@ -230,14 +237,14 @@ fn standing(world: &World, id: TopicPartition) -> String {
 fn replicas_are_equal(world: &World, id: TopicPartition) -> Result<(), Complaint> {
     let Some(known) = world.env.truth.partition(id) else { return Ok(()) };
     if known.is_excused {
-        // whatever was lost, all have the same
+        // Records may have been lost, but all replicas must agree.
         let logs = world.nodes.iter().filter_map(|node| node.cell(id).map(|cell| cell.log()));
         let ends: SortedSet<_> = logs
             .map(|log| (log.end(), log.chain_at(log.end()).filter(|_| !known.has_unknown_history)))
             .collect();
         return match ends.len() {
             0 | 1 => Ok(()),
-            _ => Err(("L6", format!("{}: replicas end in different ways: {ends:?}", known.name))),
+            _ => Err(("L6", format!("{}: the replicas' end offsets or hashes differ: {ends:?}", known.name))),
         };
     }
     for node in &world.nodes {
@@ -258,7 +265,8 @@ fn replicas_are_equal(world: &World, id: TopicPartition) -> Result<(), Complaint
     Ok(())
 }
 
-/// L8: every call is answered. L9: everything acknowledged is read.
+/// Checks that every client request has been answered (L8), and that the consumers have read all committed
+/// records (L9).
 fn clients_are_settled(world: &World) -> Result<(), Complaint> {
     let is_deleter = |waiter: &Waiter| matches!(waiter, Waiter::Deleter { .. });
     if let Some(cell) =
@@ -266,7 +274,7 @@ fn clients_are_settled(world: &World) -> Result<(), Complaint> {
     {
         return Err((
             "L8",
-            format!("a deletion of records of {} is not answered", world.env.truth.name_of(cell.id())),
+            format!("a deletion of records of {} has received no response", world.env.truth.name_of(cell.id())),
         ));
     }
     for (number, client) in world.clients.iter().enumerate() {
@@ -281,7 +289,7 @@ fn clients_are_settled(world: &World) -> Result<(), Complaint> {
             Client::Consumer(consumer) if !consumer.reader().has_all(&world.env.truth) => {
                 return Err((
                     "L9",
-                    format!("client {number}, a consumer, has not read all that is committed"),
+                    format!("client {number}, a consumer, has not read all committed records"),
                 ));
             }
             _ => {}
@@ -290,7 +298,7 @@ fn clients_are_settled(world: &World) -> Result<(), Complaint> {
     Ok(())
 }
 
-/// O23: no group counts on a client that has died.
+/// Checks O23: no consumer group still has a dead client as a member.
 fn members_are_alive(world: &World) -> Result<(), Complaint> {
     let is_dead = |client_id: &str| {
         world
@@ -312,7 +320,7 @@ fn members_are_alive(world: &World) -> Result<(), Complaint> {
     Ok(())
 }
 
-/// L4: every group is stable, and each partition is assigned to exactly one member (O23).
+/// Checks L4: every consumer group is stable, and each partition is assigned to exactly one member (O23).
 fn groups_are_stable(world: &World) -> Result<(), Complaint> {
     let mut groups: SortedMap<&str, (i32, Vec<i32>)> = SortedMap::new();
     for client in &world.clients {
@@ -337,7 +345,8 @@ fn groups_are_stable(world: &World) -> Result<(), Complaint> {
     Ok(())
 }
 
-/// What must hold once all is quiet: derived state is what the logs give (O11, O15, O24), nobody is forgotten (O43).
+/// Runs the final checks after the cluster has recovered: derived state matches the logs (O11, O15, O24), no
+/// waiters have leaked (O43), and the share group has skipped no record (O35).
 fn at_rest(world: &mut World) {
     world.look_at_backups();
     let mut verdicts = Vec::new();
@@ -350,12 +359,12 @@ fn at_rest(world: &mut World) {
             verdicts.push(("O11", super::check::epochs_match_scan(cell)));
             verdicts.push(("O15", super::check::producers_match_scan(cell, &world.env.truth.image)));
             verdicts.push(("O24", super::check::coordinators_match_log(cell)));
-            // each client may have a fetch parked and a request or two under way
+            // Each client may have a pending fetch and one or two requests in flight.
             let waiting_max = 4 * world.clients.len();
             let (answers, news) = cell.core().waiting(|waiter| !matches!(waiter, Waiter::Producer { .. }));
             let waiting = answers + news;
             if waiting > waiting_max {
-                verdicts.push(("O43", Err(format!("{waiting} still wait at node {}", node.index + 1))));
+                verdicts.push(("O43", Err(format!("{waiting} waiters remain on node {}", node.index + 1))));
             }
         }
     }
@@ -367,18 +376,18 @@ fn at_rest(world: &mut World) {
     }
 }
 
-/// O35: each committed record was accepted or rejected by a member.
+/// Checks O35: a member of the share group has accepted or rejected each committed record.
 fn nothing_was_skipped(world: &World) -> Result<(), String> {
     let truth = &world.env.truth;
     let rejected = truth.shares.rejected();
     for (id, known) in truth.partitions_of(TOPIC) {
-        // What members had before it was kept where they begin is theirs, too.
+        // Records before the start offset count too if they were delivered before that offset was persisted.
         let begins = truth.begins.first_of(*id);
         let is_theirs = |offset: &Offset| *offset >= begins || truth.shares.was_delivered((*id, *offset));
         let committed = (known.log_start.0..known.high_watermark().0).map(Offset).filter(is_theirs);
         if let Some(offset) = truth.shares.unfinished(*id, committed, &rejected) {
             return Err(format!(
-                "{}: the share group is done, and nobody finished with offset {offset}",
+                "{}: the share group is done, but no member accepted or rejected offset {offset}",
                 known.name
             ));
         }

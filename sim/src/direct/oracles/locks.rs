@@ -1,13 +1,15 @@
-//! O32: a member keeps its records until its lock runs out, and a renewal begins the lock anew.
+//! Oracle O32: a share group member holds its acquired records until its lock expires, and a renewal restarts
+//! the lock's duration.
 
 use crate::direct::node::sharing::LOCK_DURATION;
 use crate::shared::check::sharing::{Exchange, Reign};
 use highwater_core::ids::{Offset, TopicPartition};
 
-/// A partition, and the first and last of some neighbouring records.
+/// A range of consecutive records: the partition, the first offset and the last offset (inclusive).
 pub(crate) type Span = (TopicPartition, Offset, Offset);
 
-/// The locks that members can rely on, each with the request that got it.
+/// The record locks on which share group members can rely, each with the leadership that granted it and the
+/// request that obtained it.
 #[derive(Debug, Default)]
 pub(crate) struct Locks(Vec<(Span, Reign, Exchange)>);
 
@@ -16,17 +18,19 @@ pub(crate) fn overlap(one: Span, other: Span) -> bool {
 }
 
 impl Locks {
-    /// A member has got or renewed a lock. It began after the request had left.
+    /// Records that a member has acquired or renewed a lock, which started no earlier than the request was
+    /// sent. Does nothing if the granting leader is unknown.
     pub(crate) fn granted(&mut self, span: Span, ruler: Option<Reign>, by: Exchange) {
         self.0.extend(ruler.map(|ruler| (span, ruler, by)));
     }
 
-    /// A member is about to say what became of records.
+    /// Forgets a member's locks that overlap `range`, because the member is about to acknowledge those records.
     pub(crate) fn given_up(&mut self, span: Span, member: usize) {
         self.0.retain(|(locked, _, holder)| holder.member != member || !overlap(*locked, span));
     }
 
-    /// A member gets records.
+    /// Checks that records delivered to a member are not still locked under the same leadership (O32), then
+    /// records the new lock.
     pub(crate) fn delivered(&mut self, span: Span, by: Exchange) -> Result<(), String> {
         self.0.retain(|(.., holder)| by.received < holder.sent + LOCK_DURATION);
         let is_broken = |(locked, ruler, holder): &&(Span, Reign, Exchange)| {
@@ -34,7 +38,7 @@ impl Locks {
         };
         if let Some((locked, _, holder)) = self.0.iter().find(is_broken) {
             return Err(format!(
-                "member {} gets offset {}, {} ms after member {} got or renewed its lock of {LOCK_DURATION:?}",
+                "member {} receives offset {}, {} ms after member {} acquired or renewed its lock of {LOCK_DURATION:?}",
                 by.member,
                 locked.1.max(span.1),
                 by.received.since(holder.sent).as_millis(),

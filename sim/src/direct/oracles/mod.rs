@@ -1,4 +1,5 @@
-//! The oracles: what is true of a run, and the checks that hold nodes and clients against it.
+//! The direct driver's oracles: the ground truth of a run, and the checks that compare nodes and clients with
+//! it.
 
 pub(super) mod check;
 pub(super) mod groups;

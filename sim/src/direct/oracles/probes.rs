@@ -1,4 +1,5 @@
-//! O70: a reader beside each node asks its leaders about drawn offsets and times, and compares the answers with the ledger.
+//! Oracle O70: on each node, probes read the local leaders at random offsets and search them by random
+//! timestamps. Each result is compared with the history of committed batches.
 
 use super::tiers;
 use crate::direct::env::Env;
@@ -16,16 +17,19 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_tier::cold::{ColdLog, TimeSearch, Unread};
 
-/// How long a probe waits for the store.
+/// How long a probe waits for the object store before it is dropped.
 const PATIENCE: Time = 2 * SECOND;
 
+/// The read or timestamp search that a probe runs on a leader.
 #[derive(Clone, Copy, Debug)]
 enum Question {
     Read(FetchFrom, ReadLimit),
-    /// The first record at or after a time, or else the one with the largest timestamp.
+    /// A search for the first record at or after the timestamp. With `None`, a search for the record with the
+    /// largest timestamp.
     Search(Option<Timestamp>, TimeSearch),
 }
 
+/// A query against one partition, which is retried until it completes or its deadline passes.
 #[derive(Debug)]
 struct Probe {
     partition: TopicPartition,
@@ -33,12 +37,13 @@ struct Probe {
     until: Time,
 }
 
-/// The probes that wait for the store.
+/// The probes of one node that are waiting for the object store.
 #[derive(Debug, Default)]
 pub(crate) struct Probes(Vec<Probe>);
 
 impl Probes {
-    /// Asks one of the leaders whose log has a cold part.
+    /// Drops expired probes, and sometimes starts a new probe on a random local leader that has records only in
+    /// the object store.
     pub(crate) fn begin(&mut self, env: &mut Env, cells: &mut Cells) {
         self.0.retain(|probe| env.now < probe.until);
         let has_cold_part = |cell: &&mut Cell| {
@@ -57,7 +62,7 @@ impl Probes {
             0 => Question::Search(None, TimeSearch::default()),
             1 | 2 => Question::Search(Some(wall.minus_ms(rng.below(10_000) as i64)), TimeSearch::default()),
             kind => {
-                // Half of the reads are near the place where the disk begins.
+                // Half of the reads are near the start of the local log.
                 let (start, local_start) = (replica.log_start().0 as u64, replica.local_start().0 as u64);
                 let first = if rng.happens(500) { start } else { local_start.saturating_sub(4).max(start) };
                 let offset = Offset(rng.within(first, local_start + 4) as i64).min(replica.high_watermark());
@@ -73,14 +78,15 @@ impl Probes {
         }
     }
 
-    /// The store has answered a read of this partition.
+    /// Retries the pending probes of a partition after the object store has responded to one of its reads.
     pub(crate) fn go_on(&mut self, env: &mut Env, cell: &mut Cell) {
         self.0.retain_mut(|probe| probe.partition != cell.id() || probe.ask(env, cell));
     }
 }
 
 impl Probe {
-    /// Asks, and judges the answer. Whether it has to wait for the store.
+    /// Runs the probe's query and checks the result (O70). Returns `true` if the probe must wait for the object
+    /// store.
     fn ask(&mut self, env: &mut Env, cell: &mut Cell) -> bool {
         if cell.replica().leader_epoch().is_none() {
             return false;
@@ -134,7 +140,8 @@ impl Probe {
     }
 }
 
-/// A read gives the committed batches from its offset on, and a reader of committed records skips exactly the aborted ones.
+/// Checks that a read returns the committed batches from its offset on, and that a `read_committed` consumer
+/// would skip exactly the aborted batches.
 fn judge_read(
     ledger: Ledger<'_>,
     from: FetchFrom,
@@ -142,21 +149,22 @@ fn judge_read(
     mut aborted: Vec<Aborted>,
 ) -> Result<(), String> {
     let offset = from.offset;
-    // The driver's checkpoints lag by any number of offsets, so after a restart the high watermark can lie inside of a batch.
+    // The direct driver's checkpoints lag by any number of offsets, so after a restart the high watermark can
+    // lie inside a batch.
     let ends_in_batch =
         ledger.behind(offset).first().is_some_and(|first| first.header.next_offset() > read.bounds.end);
     let has_batch = offset < read.bounds.end && !ends_in_batch;
     if read.records.is_empty() && has_batch && read.origin != Origin::StoreFails {
-        return Err(format!("a read at offset {offset} gives nothing, and may go on to {}", read.bounds.end));
+        return Err(format!("a read at offset {offset} returns nothing, although the log is readable up to {}", read.bounds.end));
     }
     let mut committed = ledger.within(offset, read.bounds.end).iter();
-    // KIP-98: a transaction of the list lasts from its first offset until its producer's abort marker.
+    // KIP-98: a listed aborted transaction extends from its first offset to its producer's abort marker.
     let mut aborting = SortedSet::new();
     for batch in read.records.iter().map(|stored| &stored.batch) {
         let header = &batch.header;
         let known = committed.next().map(|known| known.header);
         if known != Some(*header) {
-            return Err(format!("a read at offset {offset} gives {header:?} in the place of {known:?}"));
+            return Err(format!("a read at offset {offset} returns {header:?} instead of {known:?}"));
         }
         let begun = aborted.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
         aborting.extend(begun.map(|aborted| aborted.producer_id));
@@ -170,7 +178,7 @@ fn judge_read(
             if outcome != Some(told) {
                 let at = header.base_offset;
                 return Err(format!(
-                    "a reader from {offset} on is told {told:?} of offset {at}, and the log says {outcome:?}"
+                    "a reader from {offset} on sees {told:?} for offset {at}, but the log has {outcome:?}"
                 ));
             }
         }
@@ -178,7 +186,8 @@ fn judge_read(
     Ok(())
 }
 
-/// A search finds the first record that has the time. It may leave one to the disk that the disk has.
+/// Checks that a timestamp search in the object store finds the first record at or after `time`. The search may
+/// find nothing if that record lies beyond the store's end, in the local log.
 fn judge_search(
     ledger: Ledger<'_>,
     log: &ColdLog,
@@ -192,5 +201,5 @@ fn judge_search(
     if found == first || is_left_to_disk {
         return Ok(());
     }
-    Err(format!("a search for the time {} finds {found:?}, and not {first:?}", time.0))
+    Err(format!("a search for the time {} finds {found:?} instead of {first:?}", time.0))
 }

@@ -1,7 +1,7 @@
-//! O44: whatever a node promises to others its disk holds when the promise leaves.
+//! Oracle O44: when a node sends a vote or acknowledges records, its disk must already hold them.
 //!
-//! A promise that the disk does not hold yet does harm only if the node crashes right then, which few seeds do. Here it shows at
-//! once.
+//! A premature message does harm only if the node crashes right after sending it, which happens in few seeds.
+//! These checks detect the mistake without a crash.
 
 use crate::direct::node::store::SimLog;
 use highwater_core::batch::StampedBatch;
@@ -9,14 +9,15 @@ use highwater_core::ids::BrokerId;
 use highwater_core::quorum::{LogBatch, Message, VoteRecord};
 use highwater_core::replica::Replica;
 
-/// What the disk holds of the metadata.
+/// The vote and the metadata log on a node's disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held<'a> {
     pub(crate) vote: Option<VoteRecord>,
     pub(crate) log: &'a SimLog<LogBatch>,
 }
 
-/// A message from one member of the quorum to another.
+/// Checks O44 for a quorum message from `me` to `to`: a vote must be persisted, and a fetch offset must not
+/// exceed the flushed offset.
 pub(crate) fn in_message(
     held: Held<'_>,
     me: BrokerId,
@@ -29,7 +30,7 @@ pub(crate) fn in_message(
         Message::Fetch(fetch) if fetch.offset > held.log.flushed() => {
             let flushed = held.log.flushed();
             return Err(format!(
-                "node {me} acknowledges metadata up to {}, and has flushed {flushed}",
+                "node {me} acknowledges metadata up to {}, but has flushed only up to {flushed}",
                 fetch.offset
             ));
         }
@@ -41,15 +42,16 @@ pub(crate) fn in_message(
     if held.vote.is_some_and(is_held) {
         return Ok(());
     }
-    Err(format!("node {me} votes for {candidate} in epoch {epoch}, and its disk says {:?}", held.vote))
+    Err(format!("node {me} votes for {candidate} in epoch {epoch}, but its persisted vote is {:?}", held.vote))
 }
 
-/// The position that a follower tells its leader at any time from now on.
+/// Checks O44 for a follower: the offset that it is ready to report to its leader must not exceed its log end,
+/// or its flushed offset if acknowledgements are durable.
 pub(crate) fn of_follower(replica: &Replica, log: &SimLog<StampedBatch>) -> Result<(), String> {
     let held = if replica.settings().acks_durable { log.flushed() } else { log.end() };
     match replica.fetch_position() {
         Some((_, position)) if position.safe_end > held => {
-            Err(format!("a follower vouches for records up to {}, and holds {held}", position.safe_end))
+            Err(format!("a follower acknowledges records up to {}, but holds them only up to {held}", position.safe_end))
         }
         _ => Ok(()),
     }

@@ -1,4 +1,4 @@
-//! The oracles of a run with a store: O13 and O70 to O75. Reads are judged in [`super::probes`].
+//! The oracles for runs with an object store: O13 and O70 to O75. [`super::probes`] checks the reads.
 
 use super::truth::{Complaint, PartitionTruth, Truth};
 use crate::direct::node::cell::Cell;
@@ -16,15 +16,17 @@ use highwater_tier::backup::{self, BackupName};
 use highwater_tier::upload::Local;
 use std::time::Duration;
 
-/// What is known of the store.
+/// The ground truth about the object store: its audited contents, its backups and the progress of garbage
+/// collection.
 #[derive(Debug, Default)]
 pub(crate) struct Tiers {
     audit: Audit,
-    /// Every backup that a controller has begun.
+    /// Every metadata backup that a controller has started to write.
     pub(crate) backups: Vec<BackupName>,
-    /// A sweep may have taken backups up to this time for older than the delay.
+    /// The latest cutoff time that a garbage collection has used. Backups up to this time may count as older
+    /// than the deletion delay.
     swept_before: Option<Timestamp>,
-    /// What was committed when the faults ended.
+    /// The true high watermark of each partition at the time when the faults ended.
     calm_ends: SortedMap<TopicPartition, Offset>,
 }
 
@@ -33,21 +35,24 @@ impl Tiers {
         self.swept_before = self.swept_before.max(Some(time));
     }
 
-    /// Whether a backup has to stay whole: none behind it is older than the delay.
+    /// Whether `backup` must remain intact, which is the case until a later backup is older than the deletion
+    /// delay.
     fn is_kept(&self, backup: BackupName) -> bool {
         !self.backups.iter().any(|later| *later > backup && Some(later.time) <= self.swept_before)
     }
 }
 
 impl Truth {
-    /// What was committed in a partition. `None` if records of it may be lost, or its topic is deleted.
+    /// Returns the committed batches of a partition. Returns `None` if the oracles are disabled, the partition
+    /// may lose records, or it is not tracked, as after its topic was deleted.
     pub(crate) fn ledger(&self, partition: TopicPartition) -> Option<Ledger<'_>> {
         self.partition(partition)
             .filter(|known| self.is_checking && !known.is_excused)
             .map(PartitionTruth::ledger)
     }
 
-    /// O71: a leader gives records up only where retention or an operator allows it.
+    /// Checks O71 when a leader proposes a manifest pointer: the pointer may drop records only if retention or
+    /// an operator's deletion allows it.
     pub(crate) fn proposes(&mut self, local: &Local<'_>, pointer: &Pointer) {
         let Local { replica, log, rules, ageing_time, .. } = *local;
         let is_checking = self.is_checking;
@@ -71,14 +76,15 @@ impl Truth {
         let is_too_much = rules.retention.size_bytes_max.is_some_and(|bytes| bytes_left >= bytes);
         if !is_too_old && !is_too_much {
             let what = format!(
-                "{}: records from offset {allowed} on have to stay, and a leader proposes {pointer:?}",
+                "{}: records from offset {allowed} on must be retained, but a leader proposes {pointer:?}",
                 known.name
             );
             self.complain("O71", what);
         }
     }
 
-    /// O71: a disk has given up all that lies before `to`.
+    /// Checks O71 when a node has deleted its local records before `to`: they must be in the object store, or
+    /// before the log start offset.
     pub(crate) fn left_disk(&mut self, partition: TopicPartition, node: usize, to: Offset) {
         let Some(known) = self.partition(partition) else { return };
         let pointer = self.image.pointer(partition).filter(|pointer| pointer.is_tiered());
@@ -87,12 +93,13 @@ impl Truth {
             let (name, node) = (known.name.clone(), node + 1);
             self.complain(
                 "O71",
-                format_args!("{name}: node {node} deletes up to {to}, and the store ends at {uploaded}"),
+                format_args!("{name}: node {node} deletes up to {to}, but the store ends at {uploaded}"),
             );
         }
     }
 
-    /// O13: a deletion of records is answered. Only the pointer would tell its start to a replica that starts anew.
+    /// Records that a deletion of the records before `before` was acknowledged, and checks O13: the manifest
+    /// pointer must not start earlier. A recreated replica learns its log start offset only from the pointer.
     pub(crate) fn deleted(&mut self, partition: TopicPartition, before: Offset) {
         let Some(known) = self.partitions.get_mut(&partition).filter(|known| !known.is_excused) else {
             return;
@@ -101,14 +108,15 @@ impl Truth {
         if let Some(pointer) = self.image.pointer(partition).filter(|it| it.is_tiered() && it.start < before)
         {
             let what = format!(
-                "{}: records before {before} count as deleted, and the store starts at {}",
+                "{}: records before {before} count as deleted, but the store starts at {}",
                 known.name, pointer.start
             );
             self.complain("O13", what);
         }
     }
 
-    /// O72, O70: looks at the pointers of the newest metadata. `before` are the metadata that were the newest until now.
+    /// Checks all manifest pointers in the newest metadata against the object store (O70, O72). `before` is the
+    /// previous metadata image.
     pub(crate) fn look_at_pointers(&mut self, objects: &Objects, before: &MetadataImage) {
         let image = self.image.clone();
         self.tiers.audit.retain(&image);
@@ -131,7 +139,8 @@ impl Truth {
         let Some(list) = self.tiers.audit.pointer(objects, partition, pointer, ledger)? else {
             return Ok(());
         };
-        // The sweep deletes what a deposed leader has uploaded, and its successor may have other records.
+        // Garbage collection deletes a deposed leader's uploads, and the next leader may have different
+        // records.
         let new_list = pointer.list.filter(|id| id.version == pointer.version);
         if let Some((id, state)) = new_list.zip(before.partition(partition))
             && id.leader_epoch < state.leader_epoch
@@ -139,7 +148,7 @@ impl Truth {
             let (old, new) = (id.leader_epoch, state.leader_epoch);
             return Err((
                 "O72",
-                format!("in epoch {new} the controller takes a list from the leader of epoch {old}"),
+                format!("in epoch {new} the controller accepts a manifest from the leader of epoch {old}"),
             ));
         }
         if !pointer.is_tiered() {
@@ -151,7 +160,8 @@ impl Truth {
 }
 
 impl PartitionTruth {
-    /// The new pieces go on from the old ones in the log of some replica, even where no ledger says what is committed.
+    /// Checks that each new chunk of the manifest continues the previous chunk within the log of some replica.
+    /// This check also works for partitions without a reliable committed history.
     fn follow_pieces(
         &mut self,
         objects: &Objects,
@@ -169,7 +179,7 @@ impl PartitionTruth {
                 piece.batches.iter().fold(*before, |before, (header, _)| chain(before, header))
             });
             if continued.is_some_and(|continued| continued != placed) && !self.has_unknown_history {
-                return Err(format!("{} is from another log than the piece before it", piece.name));
+                return Err(format!("{} is from a different log than the previous chunk", piece.name));
             }
             self.stored_chains.insert(entry.end, placed);
         }
@@ -177,7 +187,9 @@ impl PartitionTruth {
     }
 }
 
-/// Judges a leader that has a pointer.
+/// Checks a leader against the object store (O72). For the newest leader, also checks its log start offset
+/// (O13, O70) and its epochs and producer state (O74). Does nothing for a follower, or in a run without a
+/// store.
 pub(crate) fn judge_leader(truth: &mut Truth, cell: &Cell) {
     let Some(known) = truth.partition(cell.id()).filter(|_| truth.is_checking && cell.tier.is_some()) else {
         return;
@@ -195,25 +207,27 @@ pub(crate) fn judge_leader(truth: &mut Truth, cell: &Cell) {
     }
 }
 
-/// O72: the store wins.
+/// Checks O72: the leader's log reaches the end of the object store and has the same records, because the store
+/// is authoritative.
 fn has_what_the_store_has(known: &PartitionTruth, cell: &Cell) -> Result<(), String> {
     let (pointer, log) = (cell.replica().pointer(), cell.log());
     if !pointer.is_tiered() {
         return Ok(());
     }
     if cell.storage.next_end().max(cell.replica().next_offset()) < pointer.end {
-        return Err(format!("ends at {}, and the store at {}", log.end(), pointer.end));
+        return Err(format!("ends at {}, but the store ends at {}", log.end(), pointer.end));
     }
     let can_compare = !known.has_unknown_history && log.start() < pointer.end && pointer.end <= log.end();
     match known.stored_chains.get(&pointer.end).filter(|_| can_compare) {
         Some(stored) if log.chain_at(pointer.end) != Some(*stored) => {
-            Err(format!("has other records before offset {} than the store", pointer.end))
+            Err(format!("differs from the store before offset {}", pointer.end))
         }
         _ => Ok(()),
     }
 }
 
-/// O70, O13: readers get all that nobody has deleted, and nothing whose deletion was answered.
+/// Checks a leader's log start offset: it must hide no record that was not deleted (O70), and expose no record
+/// whose deletion was acknowledged (O13).
 fn starts_in_place(known: &PartitionTruth, cell: &Cell) -> Result<(), Complaint> {
     let start = cell.replica().log_start();
     if start > known.log_start {
@@ -222,13 +236,14 @@ fn starts_in_place(known: &PartitionTruth, cell: &Cell) -> Result<(), Complaint>
     if start < known.deleted_before {
         return Err((
             "O13",
-            format!("starts at {start}, and records before {} were deleted", known.deleted_before),
+            format!("starts at {start}, but records before {} were deleted", known.deleted_before),
         ));
     }
     Ok(())
 }
 
-/// O74: the epochs and producers of the cold part are those that reading it would give.
+/// Checks O74: the leader's epochs and producer state match a replay of the log, including the records that are
+/// only in the object store.
 fn knows_history(known: &PartitionTruth, cell: &Cell) -> Result<(), String> {
     let replica = cell.replica();
     let (start, local_start) = (replica.log_start(), replica.local_start());
@@ -241,7 +256,7 @@ fn knows_history(known: &PartitionTruth, cell: &Cell) -> Result<(), String> {
         let epoch = replica.epochs().epoch_of(header.base_offset.max(start));
         if epoch != Some(header.leader_epoch) {
             return Err(format!(
-                "takes offset {} for one of epoch {epoch:?}, not {}",
+                "assigns offset {} to epoch {epoch:?}, not {}",
                 header.base_offset, header.leader_epoch
             ));
         }
@@ -252,12 +267,13 @@ fn knows_history(known: &PartitionTruth, cell: &Cell) -> Result<(), String> {
     for stored in cell.log().batches().filter(|stored| stored.header().next_offset() > local_start) {
         producers.read(stored.header(), stored.batch.content);
     }
-    // A mirror's topic has no ledger, so this one was never promoted.
+    // A mirrored topic has no committed history in the ground truth, so this partition was never promoted.
     producers.compare(replica.producers(), start, false)
 }
 
 impl World {
-    /// O72: no request has deleted what a pointer names, or a backup that has to stay.
+    /// Checks the objects that were deleted from the store since the last call (O72). No manifest pointer may
+    /// refer to them, and none may be a backup that must be retained.
     pub(crate) fn look_at_deletions(&mut self) {
         let Some(bucket) = &self.env.bucket else { return };
         let mut store = bucket.store.lock();
@@ -267,20 +283,22 @@ impl World {
         for name in store.take_deleted() {
             truth.judge_pair(truth.tiers.audit.deleted(&name));
             let Some(backup) = BackupName::parse(&name) else { continue };
-            // A controller with a slow clock writes the same metadata again, and takes the first copy for misdated.
+            // A controller with a slow clock writes the same metadata again, and treats the first copy as
+            // misdated.
             let is_copy =
                 |other: BackupName| (other.generation, other.offset) == (backup.generation, backup.offset);
             let has_copy = store.objects().keys().filter_map(|name| BackupName::parse(name)).any(is_copy);
             if truth.tiers.is_kept(backup) && !backup.is_from_future(now) && !has_copy {
                 truth.complain(
                     "O72",
-                    format_args!("{name} is deleted, and no later backup is older than the delay"),
+                    format_args!("{name} is deleted, but no later backup is older than the deletion delay"),
                 );
             }
         }
     }
 
-    /// O72: the store has all that the kept backups name. O75: a restore from the newest one is sound.
+    /// Checks that the store has every object to which a retained backup refers (O72), and that a restore from
+    /// the newest backup is correct (O75).
     pub(crate) fn look_at_backups(&mut self) {
         self.look_at_deletions();
         let Some(bucket) = self.env.bucket.as_ref().filter(|_| self.env.truth.is_checking) else { return };
@@ -299,7 +317,8 @@ impl World {
         }
     }
 
-    /// The faults end: what is committed by now has to get into the store.
+    /// Ends the object store's faults, and records each partition's high watermark. All records before that
+    /// offset must eventually be uploaded.
     pub(crate) fn calm_store(&mut self) {
         let Some(bucket) = &mut self.env.bucket else { return };
         bucket.calm();
@@ -307,7 +326,8 @@ impl World {
         tiers.calm_ends = partitions.iter().map(|(id, known)| (*id, known.high_watermark())).collect();
     }
 
-    /// O73: everything is uploaded, the disks are within their limits, and the sweep has done its work.
+    /// Checks O73: all due records are uploaded, the local logs are within their retention limits, and garbage
+    /// collection has deleted all unneeded objects.
     pub(crate) fn store_is_tidy(&self) -> Result<(), Complaint> {
         let Some(bucket) = &self.env.bucket else { return Ok(()) };
         for node in &self.nodes {
@@ -325,20 +345,21 @@ impl World {
     fn has_uploaded(&self, cell: &Cell, is_disk_low: bool) -> Result<(), String> {
         let (replica, Some(tier)) = (cell.replica(), &cell.tier) else { return Ok(()) };
         let pointer = replica.pointer();
-        // Groups go on committing, so their topic never is in the store to its end.
+        // Groups keep committing offsets, so their topic is never uploaded to its end.
         let calm_end = self.env.truth.tiers.calm_ends.get(&cell.id()).copied().unwrap_or_default();
         let due = calm_end.min(replica.high_watermark());
-        // A leader that is short of room holds no upload back.
+        // A leader that is low on disk space ignores the copy lag.
         let may_lag = tier.rules.copy_lag.is_some() && !(is_disk_low && replica.leader_epoch().is_some());
         if tier.rules.uploads && !may_lag && due > pointer.end.max(replica.log_start()) {
-            return Err(format!("records up to {due} are committed, and the store has {pointer:?}"));
+            return Err(format!("records up to {due} are committed, but the store has {pointer:?}"));
         }
         let Some(mut limits) = tier.rules.local_retention else { return Ok(()) };
         if is_disk_low && pointer.is_tiered() {
             limits.size_bytes_max = Some(1);
         }
         let (segments, now) = (cell.log().segments.all(), self.env.right_clock().wall);
-        // A copy lag goes by the leader's segments, and a follower's end elsewhere. The leader answers for the upload.
+        // The copy lag depends on the leader's segments, and a follower's segments end at other offsets. The
+        // leader is responsible for the upload.
         let waits_for_leader = tier.rules.copy_lag.is_some() && replica.leader_epoch().is_none();
         let bound = if waits_for_leader {
             pointer.end.min(replica.high_watermark())
@@ -350,14 +371,15 @@ impl World {
         let may_leave = kept.first().is_some_and(|oldest| oldest.next_offset <= bound);
         if may_leave && is_oldest_overdue(kept, limits, now) {
             return Err(format!(
-                "the disk keeps {segments:?} in spite of {limits:?}, and the store has {pointer:?}"
+                "the disk retains {segments:?} despite {limits:?}, and the store has {pointer:?}"
             ));
         }
         Ok(())
     }
 }
 
-/// Whether the limits let the oldest of these segments go. The rule is Kafka's: a log keeps at least its limit of bytes.
+/// Whether the retention limits allow deleting the oldest of `segments`. As in Kafka, size-based retention
+/// leaves at least the byte limit in the log.
 fn is_oldest_overdue(segments: &[SegmentSummary], limits: RetentionLimits, now: Timestamp) -> bool {
     let Some((oldest, later)) = segments.split_first() else { return false };
     let has_records = oldest.base_offset < oldest.next_offset;
@@ -367,13 +389,13 @@ fn is_oldest_overdue(segments: &[SegmentSummary], limits: RetentionLimits, now: 
     has_records && (is_too_old || is_too_much)
 }
 
-/// Checks that the store has all that a backup names.
+/// Checks that the object store has every manifest and chunk to which the backup `name` refers.
 fn is_whole(objects: &Objects, name: BackupName) -> Result<(), String> {
     let backup = backup::decode(name, &objects[&name.to_string()]).map_err(|error| error.to_string())?;
     for (partition, pointer) in backup.image.pointers() {
         let list = StoredList::read(objects, partition, pointer);
         list.and_then(|list| list.is_there(objects))
-            .map_err(|what| format!("the backup {name} is kept, and {what}"))?;
+            .map_err(|what| format!("the backup {name} is retained, but {what}"))?;
     }
     Ok(())
 }

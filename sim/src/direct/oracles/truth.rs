@@ -1,7 +1,9 @@
-//! What is true of a run, kept outside the nodes: what was committed where, who led when, what clients were told.
+//! The ground truth of a run, recorded outside the nodes: which batches were committed, which broker led in
+//! each epoch, and which responses clients received.
 //!
-//! The ledger of a partition is everything below its true high watermark, the highest that any leader has reached.
-//! Each step extends it by what was committed newly and compares that alone, so that no check walks a whole log.
+//! A partition's history holds all batches below its true high watermark, which is the highest that any leader
+//! has reached. Each step appends and checks only the newly committed batches, so no check scans a complete
+//! log.
 
 use super::groups::Groups;
 use super::locks::Locks;
@@ -29,97 +31,108 @@ use highwater_core::time::Instant;
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// The metadata log, as the oracles know it.
+/// The pseudo partition id under which the oracles track the metadata log.
 pub(crate) const METADATA: TopicPartition =
     TopicPartition { topic_id: TopicId([0; 16]), partition: PartitionIndex(0) };
 
-/// What an oracle found wrong.
+/// A violation of an invariant, as reported by an oracle.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Violation {
-    /// The oracle's number: O1 and so on for safety, L1 and so on for liveness.
+    /// The oracle's code: O1 and so on for safety, L1 and so on for liveness.
     pub oracle: &'static str,
-    /// What it saw.
+    /// A description of the violation, for the failure report.
     pub what: String,
 }
 
-/// A committed batch.
+/// The offset range, prefix hash and identifying value of a committed batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Committed {
     pub(crate) base: Offset,
     pub(crate) next: Offset,
     pub(crate) chain: u64,
-    /// The number that its producer wrote into it; 0 for a coordinator's.
+    /// The number that the simulated producer wrote into the batch, or 0 for a batch of a coordinator or of the
+    /// metadata log.
     pub(crate) value: u64,
 }
 
-/// What is true of one partition.
+/// The ground truth about one partition: its committed batches, its leaders and its log start offset.
 #[derive(Debug)]
 pub(crate) struct PartitionTruth {
     pub(crate) name: String,
     ledger: Vec<Committed>,
-    /// The same batches with their headers. The metadata log has none here.
+    /// The headers and content types of the committed batches, parallel to `summaries`. Empty for the metadata
+    /// log.
     batches: Vec<CommittedBatch>,
     chain: u64,
     high_watermark: Offset,
-    /// The hash behind each batch that was ever appended anywhere (O6).
+    /// The prefix hash of every batch that any replica has appended, by leader epoch and base offset (O6).
     placed: SortedMap<(LeaderEpoch, Offset), u64>,
     leaders: SortedMap<LeaderEpoch, BrokerId>,
     sequences: SortedMap<(ProducerId, ProducerEpoch), Sequence>,
-    /// As the controller last committed it.
+    /// The partition's state as the controller last committed it.
     pub(crate) state: Option<PartitionState>,
-    /// The replay of the ledger, for coordinators' partitions.
+    /// The group coordinator state that a replay of the committed batches gives. `None` unless the partition
+    /// belongs to `__consumer_offsets`.
     durable: Option<Box<GroupDurable>>,
-    /// The protocol by which that replay had the group that changes it, at the last look.
+    /// The protocol that the group which migrates between protocols had in `durable` at the last check (O56).
     logged_as: Option<LoggedAs>,
-    /// Records before it may be gone.
+    /// The offset before which replicas are allowed to have deleted records.
     pub(crate) log_start: Offset,
-    /// The deletion of the records before it was answered.
+    /// The offset before which a deletion of records has been acknowledged.
     pub(crate) deleted_before: Offset,
-    /// The hash behind each piece, while the partition is tiered.
+    /// The prefix hash at the end offset of each chunk in the object store. Empty unless the partition is
+    /// tiered.
     pub(crate) stored_chains: SortedMap<Offset, u64>,
-    /// A replica of an excused partition has started over behind records of which no hash is known.
+    /// Whether a replica has reset its log to an offset whose prefix hash is unknown, so that hashes can no
+    /// longer be compared. Happens only with `may_lose_records`.
     pub(crate) has_unknown_history: bool,
-    /// Acknowledged records may be gone, by a power cut or an unclean election: one copy suffices here.
+    /// Whether the partition may lose acknowledged records to a power loss or an unclean election, because one
+    /// copy suffices for an acknowledgement.
     pub(crate) is_excused: bool,
-    /// The largest latest offset that a client was told, by the epoch of who told it.
+    /// The highest latest offset that `ListOffsets` has returned to a client, by the leader epoch in the
+    /// response.
     pub(crate) latest_told: SortedMap<LeaderEpoch, Offset>,
 }
 
-/// The truth of a run.
+/// The simulator's own record of a run, against which the oracles check nodes and clients. Also holds the run's
+/// first violation.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
+    /// Whether the oracles are enabled. If not, violations are ignored.
     pub(crate) is_checking: bool,
     violation: Option<Violation>,
     pub(crate) partitions: SortedMap<TopicPartition, PartitionTruth>,
     pub(crate) groups: Groups,
     pub(crate) migrants: crate::shared::migrants::Ledger,
-    /// What members of the share group had, and what became of it.
+    /// The history of the records that share group members have received and acknowledged.
     pub(crate) shares: Ledger,
     pub(crate) transactions: crate::shared::transactions::Ledger,
     pub(crate) schemas: crate::shared::schemas::Ledger,
     pub(crate) locks: Locks,
     pub(crate) tiers: Tiers,
-    /// A node that lags may still open their partitions, whose ledgers are gone.
+    /// The ids of deleted topics. A lagging node may still open their partitions, which must not be tracked
+    /// again.
     deleted_topics: SortedSet<TopicId>,
-    /// Where that group begins.
+    /// The offsets at which the share group starts in each partition.
     pub(crate) begins: Begins,
     controllers: SortedMap<LeaderEpoch, BrokerId>,
     votes: SortedMap<(ReplicaKey, LeaderEpoch), BrokerId>,
     images: SortedMap<Offset, Arc<MetadataImage>>,
-    /// The newest committed metadata that any node has.
+    /// The newest committed metadata image that any node has.
     pub(crate) image: Arc<MetadataImage>,
 }
 
-/// An oracle's number and what it saw.
+/// The code of an oracle whose check has failed, and a description of the failure.
 pub(crate) type Complaint = (&'static str, String);
 
 impl Truth {
     pub(crate) fn new(is_checking: bool) -> Self {
-        // Answers may be lost with records that no member sees: those have no limit of deliveries.
+        // No delivery limit: responses can be lost, and then no member sees the records in them.
         Self { is_checking, shares: Ledger::new(i16::MAX), ..Self::default() }
     }
 
-    /// Notes that something is wrong, if oracles look at all. The first time counts: what follows may follow from it.
+    /// Reports a violation of `oracle`, unless the oracles are disabled. Only the run's first violation is
+    /// retained, because later ones may be its consequences.
     pub(crate) fn complain(&mut self, oracle: &'static str, what: impl Display) {
         if !self.is_checking {
             return;
@@ -131,26 +144,28 @@ impl Truth {
         self.violation.as_ref()
     }
 
-    /// What an oracle says.
+    /// Reports a violation of `oracle` if the result of its check, `verdict`, is an error.
     pub(crate) fn judge(&mut self, oracle: &'static str, verdict: Result<(), String>) {
         if let Err(what) = verdict {
             self.complain(oracle, what);
         }
     }
 
-    /// What one of several oracles says.
+    /// Reports a violation if `verdict` is an error. The error holds the code of the violated oracle and the
+    /// description.
     pub(crate) fn judge_pair(&mut self, verdict: Result<(), Complaint>) {
         if let Err((oracle, what)) = verdict {
             self.complain(oracle, what);
         }
     }
 
-    /// What people call a partition.
+    /// Returns a partition's name for messages, as `topic-index`, or its debug form if the partition is not
+    /// tracked.
     pub(crate) fn name_of(&self, partition: TopicPartition) -> String {
         self.partition(partition).map_or_else(|| format!("{partition:?}"), |known| known.name.clone())
     }
 
-    /// The partitions of a topic that clients write to.
+    /// Returns the tracked partitions of the topic with this name, each with its ground truth.
     pub(crate) fn partitions_of(
         &self,
         topic: &str,
@@ -159,7 +174,8 @@ impl Truth {
         self.partitions.iter().filter(move |(partition, _)| Some(partition.topic_id) == id)
     }
 
-    /// Who leads each partition, as the newest committed metadata say.
+    /// Returns the leader and leader epoch of each partition that has a leader in the newest committed
+    /// metadata.
     pub(crate) fn reigns(&self) -> SortedMap<TopicPartition, Reign> {
         let reign = |(id, known): (&TopicPartition, &PartitionTruth)| {
             let state = known.state.as_ref()?;
@@ -169,9 +185,9 @@ impl Truth {
         self.partitions.iter().filter_map(reign).collect()
     }
 
-    /// Notes a partition that is to be watched.
+    /// Starts tracking a partition, unless it is already tracked or its topic is deleted or mirrored.
     pub(crate) fn watch(&mut self, partition: TopicPartition, name: &str, is_coordinator: bool) {
-        // A mirror's topic has its own oracles.
+        // A mirrored topic has its own oracles.
         if self.deleted_topics.contains(&partition.topic_id) || name == COPIED {
             return;
         }
@@ -182,7 +198,8 @@ impl Truth {
         self.partitions.entry(partition).or_insert_with(known);
     }
 
-    /// Takes note of an append anywhere (O6).
+    /// Records a replica's append, and checks O6: all replicas have the same prefix hash for a batch with the
+    /// same epoch and offset.
     pub(crate) fn placed(&mut self, partition: TopicPartition, header: &BatchHeader, chain: u64) {
         if !self.is_checking {
             return;
@@ -199,7 +216,8 @@ impl Truth {
         }
     }
 
-    /// A replica of the metadata log says that it was elected (O39): once in an epoch.
+    /// Records that `broker` was elected leader of the metadata quorum, and checks O39: each epoch has at most
+    /// one leader.
     pub(crate) fn elected(&mut self, epoch: LeaderEpoch, broker: BrokerId) {
         let first = *self.controllers.entry(epoch).or_insert(broker);
         if first != broker {
@@ -210,7 +228,8 @@ impl Truth {
         }
     }
 
-    /// A replica of the metadata log gives its vote (O39): once in an epoch.
+    /// Records a vote in the metadata quorum, and checks O39: a voter votes for at most one candidate in each
+    /// epoch.
     pub(crate) fn voted(&mut self, voter: ReplicaKey, epoch: LeaderEpoch, candidate: BrokerId) {
         let first = *self.votes.entry((voter, epoch)).or_insert(candidate);
         if first != candidate {
@@ -218,12 +237,13 @@ impl Truth {
         }
     }
 
-    /// A node's image at an offset is every node's image there (O37).
+    /// Records the metadata image that a node has applied, and checks O37: all nodes have the same image at the
+    /// same offset.
     pub(crate) fn applied(&mut self, broker: BrokerId, image: &Arc<MetadataImage>) {
         let first = self.images.entry(image.offset()).or_insert_with(|| image.clone());
         if !Arc::ptr_eq(first, image) && first != image {
             let what =
-                format!("at offset {} the metadata of {broker} differ from another node's", image.offset());
+                format!("at offset {} the metadata of {broker} differs from another node's", image.offset());
             self.complain("O37", what);
         }
         while self.images.len() > 512 {
@@ -231,7 +251,8 @@ impl Truth {
         }
     }
 
-    /// The newest committed metadata that anyone has.
+    /// Adopts `image` as the newest committed metadata. Records the initial state of new partitions, and stops
+    /// tracking the partitions of deleted topics.
     pub(crate) fn learn(&mut self, image: &Arc<MetadataImage>) {
         let deleted = self.image.topics().filter(|topic| image.topic_by_id(topic.id).is_none());
         self.deleted_topics.extend(deleted.map(|topic| topic.id));
@@ -249,7 +270,8 @@ impl Truth {
             .retain(|partition, _| *partition == METADATA || image.topic_by_id(partition.topic_id).is_some());
     }
 
-    /// A replica became leader (O8), and holds what is committed (O7).
+    /// Records that `broker` has become a partition's leader. Checks that the epoch has only one leader (O8),
+    /// and that the newest leader has all committed records (O7).
     pub(crate) fn led(
         &mut self,
         partition: TopicPartition,
@@ -259,7 +281,8 @@ impl Truth {
     ) {
         let Some(known) = self.partitions.get_mut(&partition) else { return };
         let first = *known.leaders.entry(epoch).or_insert(broker);
-        // whoever was away for long passes through epochs that are over by now: it had to hold what was committed then
+        // A node that was offline for long passes through past epochs, in which it needed only the records that
+        // were committed then.
         let is_newest = known.leaders.keys().next_back() == Some(&epoch)
             && known.state.as_ref().is_none_or(|state| state.leader_epoch <= epoch);
         let verdict = known.holds_all(log, known.high_watermark);
@@ -276,12 +299,13 @@ impl Truth {
         }
     }
 
-    /// Who began to lead last.
+    /// Returns the broker that has led the partition in the highest epoch so far.
     pub(crate) fn newest_leader(&self, partition: TopicPartition) -> Option<BrokerId> {
         self.partition(partition)?.leaders.values().next_back().copied()
     }
 
-    /// A leader's high watermark stands at `to`: what lies below is committed.
+    /// Records that a leader's high watermark has reached `to`: checks the newly committed batches, and adds
+    /// them to the partition's history.
     pub(crate) fn committed(
         &mut self,
         partition: TopicPartition,
@@ -298,7 +322,8 @@ impl Truth {
         }
     }
 
-    /// O56: looks whether a group has changed its protocol in what is committed of a partition.
+    /// Checks O56 if the committed records of `partition` show that a group has changed its protocol since the
+    /// last call.
     pub(crate) fn look_at_protocol(&mut self, partition: TopicPartition, now: Instant) {
         let Some(known) = self.partitions.get_mut(&partition) else { return };
         let Some(durable) = known.durable.as_deref() else { return };
@@ -310,24 +335,25 @@ impl Truth {
         }
     }
 
-    /// The active controller answers with what it planned on the metadata before `rests_on` (CQ-11, O37): if it loses its
-    /// office, they may never have been.
+    /// Checks that the metadata on which the controller's reply is based, up to the offset `based_on`, is
+    /// committed (CQ-11, O37). Uncommitted metadata can be lost if the controller is deposed.
     pub(crate) fn controller_answers(&mut self, broker: BrokerId, rests_on: Offset) {
         let committed = self.metadata_high_watermark();
         if rests_on > committed {
             let what = format!(
-                "node {broker} answers from metadata before {rests_on}, committed are those before {committed}"
+                "node {broker} replies based on metadata up to {rests_on}, but the metadata is committed only up to {committed}"
             );
             self.complain("O37", what);
         }
     }
 
-    /// The end of the metadata that are committed.
+    /// Returns the true high watermark of the metadata log.
     pub(crate) fn metadata_high_watermark(&self) -> Offset {
         self.partition(METADATA).map_or(Offset::ZERO, PartitionTruth::high_watermark)
     }
 
-    /// A replica of the metadata log says that everything before `to` is committed (O39).
+    /// Records that a replica of the metadata log considers all offsets before `to` committed, and checks its
+    /// log against the committed history (O39).
     pub(crate) fn metadata_committed(&mut self, broker: BrokerId, log: &SimLog<LogBatch>, to: Offset) {
         self.watch(METADATA, "metadata", false);
         let Some(known) = self.partitions.get_mut(&METADATA) else { return };
@@ -338,7 +364,7 @@ impl Truth {
         };
         self.judge(
             "O39",
-            verdict.map_err(|why| format!("metadata: node {broker} takes {to} as committed: {why}")),
+            verdict.map_err(|why| format!("metadata: node {broker} considers offset {to} committed: {why}")),
         );
     }
 
@@ -370,32 +396,34 @@ impl PartitionTruth {
         }
     }
 
-    /// The true high watermark.
+    /// Returns the true high watermark: the highest that any leader of the partition has reached.
     pub(crate) const fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// The hash of everything that is committed.
+    /// Returns the prefix hash of all committed batches.
     pub(crate) const fn chain(&self) -> u64 {
         self.chain
     }
 
-    /// The replay of what is committed of a coordinator's partition.
+    /// Returns the group coordinator state that a replay of the committed batches gives, or `None` if the
+    /// partition has no group coordinator.
     pub(crate) fn durable(&self) -> Option<&GroupDurable> {
         self.durable.as_deref()
     }
 
-    /// The committed batches.
+    /// Returns the history of the partition's committed batches.
     pub(crate) fn ledger(&self) -> crate::shared::tier::Ledger<'_> {
         crate::shared::tier::Ledger { batches: &self.batches, is_compacted: false }
     }
 
-    /// The hash behind a batch that some replica has appended.
+    /// Returns the prefix hash after the batch with `header`, or `None` if no replica has appended that batch.
     pub(crate) fn placed_chain(&self, header: &BatchHeader) -> Option<u64> {
         self.placed.get(&(header.leader_epoch, header.base_offset)).copied()
     }
 
-    /// The hash before the first batch of a log that starts over at `at`.
+    /// Returns the prefix hash for a log that is reset to start at offset `at`. If the partition may lose
+    /// records, the hash comes from the object store's chunks, and a missing hash sets `has_unknown_history`.
     pub(crate) fn chain_to_start_at(&mut self, at: Offset) -> Option<u64> {
         if !self.is_excused || at == Offset::ZERO {
             return self.chain_at(at);
@@ -405,15 +433,17 @@ impl PartitionTruth {
         stored
     }
 
-    /// Whether a batch that a producer may still send again was deleted. A replica may then refuse the retry, as in Kafka.
+    /// Whether a batch that `producer` may still retry has been deleted. A replica may then reject the retry,
+    /// as in Kafka.
     pub(crate) fn may_forget(&self, producer: ProducerId) -> bool {
-        // Five batches may be under way, and the one that is in question comes on top.
+        // Five batches may be in flight, in addition to the retried batch.
         let newest = self.batches.iter().rev().filter(|batch| batch.header.producer_id == producer).take(6);
         newest.last().is_some_and(|oldest| oldest.header.base_offset < self.log_start)
     }
 
-    /// Whether all batches of a producer's epoch were deleted. Only then can a replica take it for a new producer, which may
-    /// begin anywhere (KIP-360). While one batch is left, a replica takes nothing but the one behind the newest.
+    /// Whether all batches of a producer's epoch were deleted. Only then may a replica treat the producer as
+    /// new, and accept any sequence number (KIP-360). While one batch remains, a replica accepts only the
+    /// successor of the newest batch.
     fn has_lost_all(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
         let headers = self.batches.iter().rev().map(|batch| &batch.header);
         let mut records = headers.filter(|header| !header.attributes.is_control());
@@ -421,13 +451,14 @@ impl PartitionTruth {
         newest.is_some_and(|newest| newest.base_offset < self.log_start)
     }
 
-    /// The committed batch that begins at `base`.
+    /// Returns the committed batch whose base offset is `base`.
     pub(crate) fn committed_at(&self, base: Offset) -> Option<&Committed> {
         let at = self.ledger.partition_point(|entry| entry.base < base);
         self.ledger.get(at).filter(|entry| entry.base == base)
     }
 
-    /// The hash of what is committed before `end`, an end of a committed batch.
+    /// Returns the prefix hash of the committed batches before `end`, or `None` if `end` is not a boundary of a
+    /// committed batch.
     pub(crate) fn chain_at(&self, end: Offset) -> Option<u64> {
         if end == self.high_watermark {
             return Some(self.chain);
@@ -439,23 +470,26 @@ impl PartitionTruth {
         self.ledger.get(at).filter(|entry| entry.next == end).map(|entry| entry.chain)
     }
 
-    /// Whether a log holds everything that was committed before `to`, an end of the ledger.
+    /// Checks that `log` holds all committed records before `to`, which must be the end offset of a committed
+    /// batch.
     pub(crate) fn holds_all<B: Batch>(&self, log: &SimLog<B>, to: Offset) -> Result<(), String> {
         if log.end() < to {
-            return Err(format!("its log ends at {}, and {to} is committed", log.end()));
+            return Err(format!("its log ends at {}, but records up to {to} are committed", log.end()));
         }
         let chain = self.chain_at(to);
-        // a log that begins behind it, or batches cut otherwise, cannot be compared here
+        // A log that starts after `to` cannot be compared here, and neither can an offset at which no committed
+        // batch ends.
         match (log.chain_at(to), chain) {
             (Some(found), Some(chain)) if found != chain => {
-                Err(format!("before offset {to} it holds other records than were committed"))
+                Err(format!("before offset {to} its log differs from the committed records"))
             }
             (None, Some(_)) if log.start() <= to => Err(format!("no batch of its log ends at {to}")),
             _ => Ok(()),
         }
     }
 
-    /// Takes over what a leader's log holds up to `to`. `note` looks at each batch first.
+    /// Extends the committed history with the batches of a leader's log up to `to`. `on_batch` checks each new
+    /// batch first, and returns its identifying value.
     fn extend<B: Batch>(
         &mut self,
         log: &SimLog<B>,
@@ -482,10 +516,11 @@ impl PartitionTruth {
         if self.high_watermark == to {
             return Ok(());
         }
-        Err(("O5", format!("its high watermark {to} lies beyond its log or inside of a batch")))
+        Err(("O5", format!("its high watermark {to} lies beyond its log or inside a batch")))
     }
 
-    /// What is to be known of a batch of records that became committed.
+    /// Checks and records a newly committed batch of a partition, and replays it if the partition has a group
+    /// coordinator. Returns the number that the producer wrote into the batch, or 0 for a coordinator's batch.
     fn note(&mut self, batch: &Stored<StampedBatch>) -> Result<u64, Complaint> {
         self.follows_in_sequence(batch.header()).map_err(|why| ("O3", why))?;
         self.batches.push(CommittedBatch { header: *batch.header(), content: batch.batch.content });
@@ -494,7 +529,8 @@ impl PartitionTruth {
         Ok(0)
     }
 
-    /// O3, O4: sequences of one producer's epoch follow each other without a gap, each once.
+    /// Checks O3 and O4: the sequence numbers of a producer's epoch are committed in order, without gaps or
+    /// duplicates.
     fn follows_in_sequence(&mut self, header: &BatchHeader) -> Result<(), String> {
         if header.base_sequence.0 < 0 || header.attributes.is_control() {
             return Ok(());
@@ -504,7 +540,7 @@ impl PartitionTruth {
         match self.sequences.insert((id, epoch), next) {
             Some(expected) if expected != header.base_sequence && !self.has_lost_all(id, epoch) => {
                 Err(format!(
-                    "at offset {} producer {id} wrote sequence {}, {expected} was to come",
+                    "at offset {} producer {id} wrote sequence {}, but {expected} was expected",
                     header.base_offset, header.base_sequence
                 ))
             }
@@ -513,7 +549,7 @@ impl PartitionTruth {
     }
 }
 
-/// Replays a batch of `__consumer_offsets`.
+/// Replays a batch of `__consumer_offsets` into the group coordinator state `durable`.
 fn replay(durable: &mut GroupDurable, batch: &Bytes) -> Result<(), String> {
     let (records, _) = records_of(batch, Offset::ZERO).map_err(|error| error.to_string())?;
     let mut replayed = records.iter().map(|record| replay_own::<GroupCoordinator>(durable, record));

@@ -1,4 +1,4 @@
-//! What the oracles see of a replica of the metadata log: O24, O39 and O44 in each of its steps.
+//! Observes each step of a replica of the metadata log, and checks O24, O39 and O44.
 
 use super::promises::{self, Held};
 use crate::direct::env::{Env, Hook};
@@ -10,26 +10,26 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::quorum::{ControlRecord, Event, LogBatch, Message, ReplicaKey, control_records};
 
-/// Who looks at the steps of one life of a replica.
+/// Checks the steps of a metadata replica during one incarnation of its node.
 #[derive(Debug)]
 pub(crate) struct Witness {
-    /// What a replay of the log gives.
+    /// The observer's own replay of the committed metadata log, for comparison with the controller's image.
     replayed: MetadataImage,
     was_active: bool,
 }
 
 impl Witness {
-    /// Before the first step. `image` is the metadata where the log begins.
+    /// Creates the observer before the replica's first step. `image` is the metadata at the start of the log.
     pub(crate) const fn new(image: MetadataImage) -> Self {
         Self { replayed: image, was_active: false }
     }
 
-    /// The log is about to begin at a snapshot that holds this.
+    /// Restarts the observer's replay from the `image` of a snapshot that the replica is about to install.
     pub(crate) fn restored(&mut self, image: &MetadataImage) {
         self.replayed = image.clone();
     }
 
-    /// Looks at a step that is over, before anything follows from it.
+    /// Checks the output of a completed quorum step. Must be called before the node acts on that output.
     pub(crate) fn look<T, V>(
         &mut self,
         env: &mut Env,
@@ -52,7 +52,7 @@ impl Witness {
         for (to, message, _) in &after.messages {
             sends(env, cell, disk, *to, message);
         }
-        // what is committed on a dead node rests on what was not stored any more
+        // A commit on a crashed node depends on writes that never reached the disk.
         if let Some(through) = after.through.filter(|_| !env.has_died()) {
             self.committed(env, cell, disk, through);
         }
@@ -65,7 +65,8 @@ impl Witness {
         }
     }
 
-    /// O39, O24: what this replica takes as committed is what others do, and its image is the log's replay.
+    /// Checks a commit up to `through`: the replica agrees with the other replicas on the committed records
+    /// (O39), and the controller's image equals a replay of the log (O24).
     fn committed<T, V>(&mut self, env: &mut Env, cell: &QuorumCell<T, V>, disk: &MetaDisk, through: Offset) {
         let is_first = through > env.truth.metadata_high_watermark() && cell.is_leading();
         env.hooks.push(Hook::MetadataCommitted { node: env.here.node, through, is_first });
@@ -82,12 +83,13 @@ impl Witness {
         }
         let image = cell.controller().image();
         if self.replayed.offset() == image.offset() && self.replayed != **image {
-            env.truth.complain("O24", "the controller's committed image is not its log's replay");
+            env.truth.complain("O24", "the controller's committed image differs from a replay of its log");
         }
     }
 }
 
-/// O39, O44: it votes once in an epoch, and promises what its disk holds.
+/// Checks an outgoing quorum message: the node votes only once in an epoch (O39), and its disk holds everything
+/// that the message promises (O44).
 fn sends<T, V>(env: &mut Env, cell: &QuorumCell<T, V>, disk: &MetaDisk, to: BrokerId, message: &Message) {
     let me = cell.quorum().me();
     if let Message::VoteReply(reply) = message
@@ -102,11 +104,11 @@ fn sends<T, V>(env: &mut Env, cell: &QuorumCell<T, V>, disk: &MetaDisk, to: Brok
     }
 }
 
-/// O39: at most one change of voters is uncommitted on a leader (CQ-05). One that was restarted hears only later how
-/// much is committed.
+/// Checks O39: a quorum leader has at most one uncommitted change of voters (CQ-05). `committed` should include
+/// the true high watermark, because a restarted leader learns it only later.
 fn voters_change_alone(me: ReplicaKey, disk: &MetaDisk, committed: Offset) -> Result<(), String> {
     let has_voters = |stored: &&Stored<LogBatch>| {
-        let records = control_records(&stored.batch.bytes).expect("a leader wrote it");
+        let records = control_records(&stored.batch.bytes).expect("a leader's control batch decodes");
         records.iter().any(|(_, record)| matches!(record, ControlRecord::Voters(_)))
     };
     let open = disk.log.batches().rev().take_while(|stored| stored.header().base_offset >= committed);
@@ -117,12 +119,12 @@ fn voters_change_alone(me: ReplicaKey, disk: &MetaDisk, committed: Offset) -> Re
     Err(format!("{changes} changes of voters are uncommitted on node {me}, which leads the quorum"))
 }
 
-/// The metadata records of a stored batch.
+/// Decodes the metadata records of a batch in the metadata log.
 fn records_of(batch: &LogBatch) -> Vec<Record> {
-    let records = batch::records(&batch.bytes).expect("a batch of the controller reads");
+    let records = batch::records(&batch.bytes).expect("a controller's batch decodes");
     let decode = |record: Result<batch::Record, _>| {
-        let value = record.expect("it was built by a controller").value.unwrap_or_default();
-        Record::decode(&value).expect("a controller writes what it reads")
+        let value = record.expect("a controller's record is well formed").value.unwrap_or_default();
+        Record::decode(&value).expect("a controller's record decodes")
     };
     records.map(decode).collect()
 }

@@ -1,4 +1,4 @@
-//! Reads of records that only the store has.
+//! Cold reads on a simulated node: reads of records that are only in the object store.
 
 use super::{Outcome, TierDue};
 use crate::direct::env::Env;
@@ -16,11 +16,12 @@ use highwater_tier::cold::{ColdLog, ColdReads, Effect, Goal, ReaderId};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The cold reads of a process, which all its cells reach.
+/// A handle to the cold-read state machine of a process, which all its partition cells share.
 pub(crate) type SharedCold = Rc<RefCell<ColdReads>>;
 
 impl Cell {
-    /// What a client may read, with the aborted transactions in it. `None` if the read needs no store.
+    /// Reads batches for a consumer from the object store, with the aborted transactions among them. Returns
+    /// `None` if the caller should read the local log instead.
     pub(crate) fn fetch_cold(
         &self,
         env: &mut Env,
@@ -31,7 +32,8 @@ impl Cell {
         replica.cold_pointer(from.offset)?;
         let bounds = replica.fetch_bounds(from).ok().filter(|bounds| bounds.diverging.is_none())?;
         let (log, tier) = (ColdLog::of(replica)?, self.tier.as_ref()?);
-        // The cell does not know who asks. Two readers that share the partitions take turns as clients do.
+        // The cell does not know which client is reading. Use one reader id for each isolation level, so that
+        // two readers compete for the partitions as clients do.
         let reader = ReaderId::Client(u64::from(from.isolation == Isolation::ReadCommitted));
         let read = tier.cold.borrow_mut().fetch(env.clock().mono, reader, &log, (from, bounds), limit);
         let PartitionRead { bounds, records: read, bytes, bytes_there, preferred, origin } = match read {
@@ -40,10 +42,11 @@ impl Cell {
         };
         env.totals.tier.cold_reads += u64::from(origin == Origin::Store && bytes > 0);
         let batches = batch::replicated(&read.bytes).unwrap_or_else(|error| {
-            env.truth.complain("O41", format_args!("a cold read gives damaged bytes: {error}"));
+            env.truth.complain("O41", format_args!("a cold read returns damaged bytes: {error}"));
             Vec::new()
         });
-        // The hash of a batch that differs from the committed one differs, too.
+        // Extend the committed prefix hash, so that a batch that differs from the committed batch gets a
+        // different hash.
         let known = env.truth.partition(self.id());
         let stored = |batch: StampedBatch| {
             let before = known.and_then(|known| known.chain_at(batch.header.base_offset));
@@ -53,11 +56,12 @@ impl Cell {
         Some(Ok((Fetched { bounds, records, bytes, bytes_there, preferred, origin }, read.aborted)))
     }
 
-    /// Has a waiter hear when the store has answered a read at this offset.
+    /// Registers a watch that wakes `waiter` when the object store has responded to the read at `offset`, or at
+    /// once if no such read is pending. Returns the watch's token.
     pub(crate) fn watch_store(&mut self, env: &mut Env, waiter: Waiter, offset: Offset) -> Token {
         let token = self.wait(waiter);
         self.input(env, Input::WatchStore { token });
-        let tier = self.tier.as_ref().expect("a read has waited for the store");
+        let tier = self.tier.as_ref().expect("only a cell with tiered storage waits for the object store");
         let is_waiting = tier.cold.borrow().is_waiting(self.id(), Goal::Offset(offset));
         if !is_waiting {
             self.input(env, Input::StoreAnswered);
@@ -67,7 +71,7 @@ impl Cell {
 }
 
 impl Process {
-    /// Carries out what the cold reads ask for. Whether they asked for something.
+    /// Carries out the pending effects of the cold-read state machine. Returns whether there were any.
     pub(crate) fn run_cold_reads(&mut self, env: &mut Env) -> bool {
         let Some(tiering) = &mut self.tiering else { return false };
         let mut cold = tiering.cold.borrow_mut();
@@ -76,7 +80,7 @@ impl Process {
             cold.assert_invariants();
         }
         if !cold.keeps_memory_limit() {
-            env.truth.complain("O76", format_args!("cold reads exceed their memory: {:?}", cold.figures()));
+            env.truth.complain("O76", format_args!("cold reads exceed their memory limit: {:?}", cold.figures()));
         }
         tiering.cold_alarm.set(env, cold.next_timeout(), Due::Tier(TierDue::Cold));
         drop(cold);

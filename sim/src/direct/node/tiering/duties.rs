@@ -1,4 +1,5 @@
-//! Every node follows the claim on the store. The active controller makes it, writes backups of the metadata, and sweeps.
+//! Maintenance of the object store on a simulated node. Every node reads the store's ownership marker. The
+//! active controller also creates that marker, writes metadata backups and collects garbage.
 
 use super::Outcome;
 use crate::direct::env::Env;
@@ -11,17 +12,20 @@ use highwater_tier::claim::{self, Claim, ClaimError, Owner, Standing};
 use highwater_tier::garbage::{self, Collected, Collection, CollectionError};
 use highwater_tier::store::StoreError;
 
+/// The result of a maintenance task on the object store.
 #[derive(Debug)]
 pub(super) enum DutyOutcome {
     Claim(Result<Standing, ClaimError>),
-    /// Of a backup that began then.
+    /// The start time and the result of a metadata backup.
     Backup(Instant, Result<BackupName, StoreError>),
     Sweep(Result<Collected, CollectionError>),
 }
 
+/// The progress of a node's maintenance tasks on the object store.
 #[derive(Debug, Default)]
 pub(super) struct Duties {
-    /// The cluster's own. A run has no other cluster, so a node that has read it once does not look again.
+    /// This cluster's ownership marker, or `None` until the node has read it. A run has no other cluster, so
+    /// the node never reads the marker again.
     pub(super) claim: Option<Claim>,
     schedule: Schedule,
     is_claiming: bool,
@@ -31,7 +35,8 @@ pub(super) struct Duties {
 }
 
 impl Process {
-    /// Begins what is due. A task goes on if its node ceases to be the controller, as one does that was paused.
+    /// Starts the maintenance tasks that are due. A started task continues even if its node ceases to be the
+    /// active controller, as the task of a paused node would.
     pub(super) fn look_at_duties(&mut self, env: &mut Env) {
         let Some(claim) = self.tiering().duties.claim.clone() else { return self.read_claim(env) };
         if !self.meta.quorum().is_active() {

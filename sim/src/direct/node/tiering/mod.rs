@@ -1,7 +1,9 @@
-//! What a process does with the object store: the host of the production code in `highwater-tier`.
+//! Tiered storage on a simulated node: the host of the production code in `highwater-tier`.
 //!
-//! `uploads` runs each replica's uploader, `cold` the reads of what has left the disk, and `duties` the claim, the backups and the
-//! sweep.
+//! - `uploads` runs each replica's uploader.
+//! - `cold` reads records that are only in the object store.
+//! - `store_maintenance` handles the ownership marker, metadata backups and garbage collection.
+//! - `tasks` polls the futures of all three.
 
 mod cold;
 mod duties;
@@ -28,31 +30,32 @@ use std::sync::Arc;
 use tasks::Tasks;
 use uploads::UploadOutcome;
 
-/// How often a process looks at its duties.
+/// The interval at which a process checks for due store maintenance and may start a probe.
 const TICK: Time = 100 * MILLI;
 
-/// What may be due because of the store.
+/// A timer event of a node's tiered storage.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TierDue {
     Tick,
-    /// A task can go on.
+    /// The background task with this number is ready to be polled.
     Task(u64),
-    /// An uploader wants its turn.
+    /// The uploader of this partition is scheduled to run.
     Turn(TopicPartition),
-    /// A deadline of the cold reads.
+    /// A deadline of the node's cold reads has passed.
     Cold,
 }
 
-/// What a task ends with.
+/// The result of a background task of tiered storage.
 #[derive(Debug)]
 enum Outcome {
-    /// For the uploader of the cell with this number.
+    /// A result for an uploader, which is identified by its partition and the instance id of the partition's
+    /// cell.
     Upload(TopicPartition, u64, UploadOutcome),
     Cold(Loaded),
     Duty(DutyOutcome),
 }
 
-/// The part of a process that has a store.
+/// The tiered-storage state of a process, which exists only in a run with an object store.
 #[derive(Debug)]
 pub(crate) struct Tiering {
     store: Arc<dyn Store>,
@@ -61,12 +64,13 @@ pub(crate) struct Tiering {
     cold_alarm: Alarm,
     duties: Duties,
     probes: Probes,
-    /// When every uploader gets its next turn.
+    /// The time of the next periodic wake-up of all uploaders.
     turns_at: Time,
 }
 
 impl Tiering {
-    /// `None` in a run without a store.
+    /// Creates the tiered-storage state of a starting process, and schedules its first tick. Returns `None` if
+    /// the run has no object store.
     pub(super) fn start(env: &mut Env, config: &NodeConfig) -> Option<Self> {
         let store = Arc::new(env.bucket.as_ref()?.client(env.here.node));
         env.plan(env.now + TICK, Due::Tier(TierDue::Tick));
@@ -84,10 +88,10 @@ impl Tiering {
 
 impl Process {
     fn tiering(&mut self) -> &mut Tiering {
-        self.tiering.as_mut().expect("only a process with a store has this to do")
+        self.tiering.as_mut().expect("tiering events occur only in a run with an object store")
     }
 
-    /// Something is due because of the store.
+    /// Handles a timer event of tiered storage.
     pub(super) fn tier_due(&mut self, env: &mut Env, due: TierDue) {
         match due {
             TierDue::Tick => self.tick(env),

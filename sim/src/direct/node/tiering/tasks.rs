@@ -1,4 +1,5 @@
-//! Futures that wait for nothing but the simulated store. The driver polls them by hand, and they end with their process.
+//! A minimal executor for futures that wait only for the simulated object store. The driver polls them from
+//! timer events, and drops them when their process terminates.
 
 use super::TierDue;
 use crate::direct::env::Env;
@@ -8,7 +9,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-/// The futures of a process, by number.
+/// The unfinished object-store futures of a process, keyed by task number.
 pub(super) struct Tasks<T>(SortedMap<u64, Pin<Box<dyn Future<Output = T>>>>);
 
 impl<T> fmt::Debug for Tasks<T> {
@@ -22,14 +23,15 @@ impl<T> Tasks<T> {
         Self(SortedMap::new())
     }
 
-    /// Takes work, which begins after this many nanoseconds.
+    /// Adds `work` as a task, and schedules its first poll after `delay` nanoseconds.
     pub(super) fn spawn(&mut self, env: &mut Env, after: u64, work: impl Future<Output = T> + 'static) {
         let number = env.fresh();
         self.0.insert(number, Box::pin(work));
         env.plan(env.now + after, Due::Tier(TierDue::Task(number)));
     }
 
-    /// Lets a task go on. Returns its result if it has ended.
+    /// Polls the task with this number. Returns its result if it has completed, and `None` if it is pending or
+    /// unknown.
     pub(super) fn poll(&mut self, env: &mut Env, number: u64) -> Option<T> {
         let task = self.0.get_mut(&number)?;
         let clock = env.bucket().clock.clone();

@@ -1,4 +1,4 @@
-//! Carries out the tasks of each replica's uploader.
+//! Runs the production uploader of each replica on a simulated node, and carries out the uploader's tasks.
 
 use super::{Outcome, SharedCold, TierDue};
 use crate::direct::env::Env;
@@ -19,23 +19,24 @@ use highwater_tier::upload::{Failure, Local, LocalLog, Rest, Rules, Task, Upload
 use std::future::ready;
 use std::sync::Arc;
 
-/// How long it takes until another thread has heard that an uploader needs a turn.
+/// The simulated delay between waking an uploader and its run, which on a real node happens on another thread.
 const HAND_OVER: Time = 100 * MICRO;
 
-/// A turn with more tasks that need no time is a livelock.
+/// The maximum number of tasks in one run of an uploader. A run with more tasks, none of which takes time, is
+/// reported as a livelock (L12).
 const TASKS_MAX: usize = 100;
 
-/// What an uploader has waited for.
+/// The result of asynchronous work for which an uploader was waiting.
 #[derive(Debug)]
 pub(super) enum UploadOutcome {
     Done(Result<Bytes, Failure>),
-    /// The disk is about to have this border.
+    /// The delay of writing this producer snapshot has elapsed; the snapshot is now to be stored on disk.
     Border(Arc<Border>),
-    /// The task was held up, and is carried out now.
+    /// An injected stall has ended, and the delayed task is now to be carried out.
     Stalled(Box<Task>),
 }
 
-/// What gives an uploader a turn when it changes; see [`Rest`].
+/// The replica and log state whose change wakes an idle uploader; see [`Rest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Watched {
     version: u64,
@@ -57,17 +58,18 @@ impl Watched {
     }
 }
 
-/// What a cell has in a run with a store.
+/// The tiered-storage state of one replica: its uploader, the uploader's schedule, and a handle to the node's
+/// cold reads.
 #[derive(Debug)]
 pub(crate) struct CellTier {
     pub(crate) rules: Rules,
     pub(crate) cold: SharedCold,
     uploader: Uploader,
-    /// A task is under way.
+    /// Whether the uploader is waiting for one of its tasks to complete.
     is_busy: bool,
-    /// What the uploader saw when it began to rest.
+    /// The replica and log state at the time when the uploader last became idle.
     watched: Option<Watched>,
-    /// It wants a turn once the log has taken so many bytes.
+    /// The log's total of appended bytes at which the uploader must run again.
     turn_at_bytes: Option<u64>,
     turn_at: Option<Time>,
 }
@@ -78,7 +80,8 @@ impl CellTier {
         Self { rules, cold, uploader, is_busy: false, watched: None, turn_at_bytes: None, turn_at: None }
     }
 
-    /// Plans a turn, unless one comes earlier.
+    /// Schedules a run of the uploader at time `at`, unless the uploader is busy or a run is already scheduled
+    /// by then.
     fn plan_turn(&mut self, env: &mut Env, partition: TopicPartition, at: Time) {
         if !self.is_busy && self.turn_at.is_none_or(|planned| at < planned) {
             self.turn_at = Some(at);
@@ -86,12 +89,13 @@ impl CellTier {
         }
     }
 
-    /// Gives the uploader a turn soon.
+    /// Schedules a run of the uploader after `WAKE_DELAY`.
     pub(crate) fn wake(&mut self, env: &mut Env, partition: TopicPartition) {
         self.plan_turn(env, partition, env.now + HAND_OVER);
     }
 
-    /// The replica has taken a step, which may be news for the uploader.
+    /// Wakes the uploader if the replica's last step has changed the trigger state or has appended enough
+    /// bytes.
     pub(crate) fn after_step(&mut self, env: &mut Env, replica: &Replica, log: &SimLog<StampedBatch>) {
         let has_grown = self.turn_at_bytes.is_some_and(|bytes| log.appended_bytes() >= bytes);
         if has_grown || self.watched != Some(Watched::of(replica, log)) {
@@ -110,7 +114,7 @@ impl LocalLog for SimLog<StampedBatch> {
         later.map(|stored| stored.batch.size_bytes() as u64).sum()
     }
 
-    /// Only whole nodes compact.
+    /// Always returns `false`: only the full-node driver compacts logs.
     fn was_cleaned(&self) -> bool {
         false
     }
@@ -120,13 +124,14 @@ impl LocalLog for SimLog<StampedBatch> {
     }
 }
 
-/// Whether the disk of the node that takes a step is short of room.
+/// Whether the disk of the node that executes the current step is low on free space.
 fn is_disk_low(env: &Env) -> bool {
     env.bucket.as_ref().is_some_and(|bucket| bucket.low_disks.contains(&env.here.node))
 }
 
 impl Cell {
-    /// The uploader's next task, unless it is busy. If that is to rest, its next turn is planned.
+    /// Returns the uploader's next task, or `None` if the uploader is busy or becomes idle. Records when an
+    /// idle uploader must run again.
     fn next_task(&mut self, env: &mut Env, generation: Option<u32>, metadata_offset: Offset) -> Option<Task> {
         let (replica, log, tier) = self.with_tier()?;
         if tier.is_busy {
@@ -147,7 +152,7 @@ impl Cell {
                 return None;
             }
             Task::Propose(proposal) => {
-                // The node's clock may have been set back since it decided.
+                // The node's clock may have been set back since the uploader decided on this proposal.
                 let ageing_time = ageing_time.max(env.right_clock().wall);
                 env.truth.proposes(&Local { ageing_time, ..local }, &proposal.pointer);
             }
@@ -156,7 +161,8 @@ impl Cell {
         Some(task)
     }
 
-    /// Reads checked batches for a piece. The last one may be cut off.
+    /// Reads batches from the local log for a chunk, and fails if one is damaged. The last batch may be cut off
+    /// at `bytes_max`, unless it is also the first.
     fn read_for_upload(
         &mut self,
         env: &mut Env,
@@ -185,7 +191,7 @@ impl Cell {
 }
 
 impl Process {
-    /// Gives every uploader a turn soon.
+    /// Wakes the uploaders of all replicas on this node.
     pub(super) fn wake_uploaders(&mut self, env: &mut Env) {
         for (partition, cell) in &mut self.partitions.cells {
             if let Some(tier) = &mut cell.tier {
@@ -201,7 +207,7 @@ impl Process {
         }
     }
 
-    /// Carries out tasks until the uploader waits or rests.
+    /// Carries out the tasks of a partition's uploader until the uploader waits for a result or becomes idle.
     fn take_turn(&mut self, env: &mut Env, partition: TopicPartition) {
         let generation = self.tiering().duties.claim.as_ref().map(|claim| claim.generation);
         for _ in 0..TASKS_MAX {
@@ -218,12 +224,12 @@ impl Process {
             }
         }
         let name = env.truth.name_of(partition);
-        env.truth.complain("L12", format_args!("the uploader of {name} has tasks without end"));
+        env.truth.complain("L12", format_args!("the uploader of {name} never runs out of tasks"));
     }
 
     fn carry_out(&mut self, env: &mut Env, partition: TopicPartition, task: Task) {
         let store = self.tiering().store.clone();
-        let cell = self.partitions.cells.get_mut(&partition).expect("it has given the task");
+        let cell = self.partitions.cells.get_mut(&partition).expect("the cell that issued the task exists");
         match task {
             Task::Get { name, range, offsets } => self.wait_for(env, partition, 0, async move {
                 let body = store.get(&name.to_string(), range).await;
@@ -261,11 +267,11 @@ impl Process {
                 env.totals.tier.low_disk_deletions += u64::from(has_deleted && is_disk_low(env));
             }
             Task::Report(failure) => env.tell(failure),
-            Task::Rest(_) => unreachable!("the cell plans the next turn itself"),
+            Task::Rest(_) => unreachable!("the cell schedules the uploader's next run itself"),
         }
     }
 
-    /// The uploader is busy until this work has ended.
+    /// Spawns `work` after `delay`, and marks the partition's uploader as busy until the work completes.
     fn wait_for(
         &mut self,
         env: &mut Env,
@@ -273,8 +279,8 @@ impl Process {
         after: Time,
         work: impl Future<Output = UploadOutcome> + 'static,
     ) {
-        let cell = self.partitions.cells.get_mut(&partition).expect("it has given the task");
-        cell.tier.as_mut().expect("it has an uploader").is_busy = true;
+        let cell = self.partitions.cells.get_mut(&partition).expect("the cell that issued the task exists");
+        cell.tier.as_mut().expect("the cell has an uploader").is_busy = true;
         let number = cell.number;
         self.tiering().tasks.spawn(env, after, async move { Outcome::Upload(partition, number, work.await) });
     }
@@ -294,7 +300,7 @@ impl Process {
             UploadOutcome::Border(_) if !env.disk_operation() => return,
             UploadOutcome::Border(border) => {
                 env.tell(format_args!(
-                    "keeps the border of {} at {}",
+                    "persists the producer snapshot of {} at {}",
                     env.truth.name_of(partition),
                     border.end
                 ));
