@@ -1,8 +1,11 @@
-//! The simulator: whole nodes on madsim, the core machines alone under the direct driver, oracles.
+//! The deterministic simulators of Highwater, and their oracles.
 //!
-//! A run is a pure function of its plan and the build. There are two simulators. [`direct`] steps the machines with one event
-//! loop, and exists in every build. `whole` runs whole nodes on madsim, and exists only under `cfg(madsim)`. [`shared`] has
-//! what both use.
+//! A run is a pure function of its plan and the build. There are two drivers:
+//!
+//! - [`direct`] steps the core state machines from one event loop, and exists in every build.
+//! - `whole` runs full nodes on madsim, and exists only under `cfg(madsim)`.
+//!
+//! [`shared`] contains the code that both drivers use.
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -14,7 +17,8 @@ pub mod shared;
 #[cfg(madsim)]
 pub mod whole;
 
-/// Whole nodes spend a fifth of their time in the system's allocator. Nothing in a run depends on addresses.
+/// The global allocator of madsim builds. With the system allocator, full nodes spend a fifth of their time on
+/// allocation. The choice does not affect determinism, because nothing in a run depends on addresses.
 #[cfg(madsim)]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

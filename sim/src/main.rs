@@ -1,7 +1,15 @@
-//! `highwater-sim`: the direct driver's command line; `highwater sim run` starts it.
+//! `highwater-sim`, the command-line program of the direct driver. `highwater sim run` starts it.
 //!
-//! Exit codes: 0 nothing is wrong, 1 something else failed, 2 wrong usage, 10 an oracle of safety complained, 11 a run
-//! did not come right after its faults, 12 a machine's assertion failed. Of several runs, the worst counts.
+//! | exit code | meaning |
+//! | --- | --- |
+//! | 0 | success |
+//! | 1 | an error outside the simulation |
+//! | 2 | invalid usage |
+//! | 10 | an oracle reported a safety violation |
+//! | 11 | the cluster did not recover after the faults ended (a liveness violation) |
+//! | 12 | an assertion in a state machine failed |
+//!
+//! With several runs, the most severe verdict determines the exit code.
 
 mod cli;
 

@@ -1,4 +1,4 @@
-//! Many runs of one scenario, several at a time; outcomes come in the order of their seeds.
+//! Runs one scenario with many seeds on several threads, and reports the results in seed order.
 
 use highwater_core::sorted::SortedMap;
 use highwater_sim::direct::{Options, RunResult, Verdict, run};
@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// Seeds from one up to, and without, another.
+/// A half-open range of seeds, written `A..B` on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seeds {
-    /// The first.
+    /// The first seed (inclusive).
     pub(crate) from: u64,
-    /// Behind the last.
+    /// The end of the range (exclusive).
     pub(crate) to: u64,
 }
 
 impl Seeds {
-    /// How many.
+    /// Returns the number of seeds in the range.
     pub(crate) const fn count(self) -> u64 {
         self.to - self.from
     }
@@ -35,25 +35,27 @@ impl FromStr for Seeds {
     }
 }
 
-/// What is to be run.
+/// A scenario, the range of seeds to run it with, and the options for those runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Batch<'a> {
-    /// The scenario; its own seed does not count.
+    /// The scenario to run. Its own seed is ignored.
     pub(crate) scenario: &'a Scenario,
-    /// The seeds.
+    /// The seeds to run the scenario with.
     pub(crate) seeds: Seeds,
-    /// How many at a time.
+    /// The number of runs that execute in parallel.
     pub(crate) jobs: u16,
-    /// How each is watched.
+    /// Whether each run uses the oracles and records key events.
     pub(crate) options: Options,
-    /// Whether a failure does not end the batch.
+    /// Whether the batch continues after a failed run.
     pub(crate) keeps_going: bool,
 }
 
+/// A worker thread's report: a seed, with the result of its run and the CPU time that the run used.
 type Ran = (u64, Result<(RunResult, Duration), ScenarioError>);
 
 impl Batch<'_> {
-    /// Runs all; `note` hears of each outcome and the CPU time it took, in the order of the seeds.
+    /// Runs the seeds, and calls `on_result` with each run's result and CPU time, in seed order. Stops at the
+    /// first failed run unless `keep_going` is set.
     pub(crate) fn run(&self, mut note: impl FnMut(&RunResult, Duration)) -> Result<(), ScenarioError> {
         let next = AtomicU64::new(self.seeds.from);
         let (sender, receiver) = mpsc::channel::<Ran>();
@@ -106,7 +108,8 @@ impl Batch<'_> {
     }
 }
 
-/// The CPU time of this thread, where the system tells it (Linux).
+/// Returns the CPU time that this thread has used, or `None` if the operating system does not report it (only
+/// Linux does).
 fn cpu_time() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     text.split(' ').next()?.parse().ok().map(Duration::from_nanos)

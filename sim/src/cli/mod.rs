@@ -1,4 +1,4 @@
-//! The command line of the direct driver.
+//! The command-line interface of the direct driver.
 
 mod batch;
 mod report;
@@ -36,38 +36,38 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct RunArgs {
-    /// What to run: a file, or the name of one in ./scenarios; the mixed workload if nothing is said
+    /// A scenario file, or the name of a scenario in ./scenarios; defaults to the mixed workload
     scenario: Option<String>,
-    /// The seed, instead of the scenario's own
+    /// Use this seed instead of the scenario's seed
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Seeds from A up to, and without, B
+    /// Run the seeds from A (inclusive) to B (exclusive)
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// How many runs at a time
+    /// The number of runs to execute in parallel
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=512))]
     jobs: u16,
-    /// Print JSON: one object for each seed, a line each
+    /// Print one line of JSON for each seed
     #[arg(long)]
     json: bool,
-    /// Take a guard out, as `removed` in a scenario does (in builds that can)
+    /// Disable a guard, like `removed` in a scenario (needs a build with guard switches)
     #[arg(long, value_name = "GUARD")]
     removed: Option<String>,
-    /// Tell what happened, line by line
+    /// Print the run's key events, one per line
     #[arg(long)]
     story: bool,
-    /// Make the first failing run smaller, and write it as a scenario
+    /// Shrink the first failing run, and write the result as a scenario
     #[arg(long, value_name = "FILE")]
     shrink: Option<PathBuf>,
-    /// Let no oracle look, to see what they cost; a run then ends with its faults
+    /// Disable the oracles, to measure their cost; a run then ends when its faults end
     #[arg(long)]
     no_oracles: bool,
-    /// Go on after a failing seed (with --seeds)
+    /// Continue after a failing seed (with --seeds)
     #[arg(long)]
     keep_going: bool,
 }
 
-/// Runs the command and says how it ended.
+/// Runs the parsed command and returns the process's exit code.
 pub(crate) fn run(cli: &Cli) -> ExitCode {
     let Command::Run(args) = &cli.command;
     match run_all(args) {
@@ -89,7 +89,7 @@ const fn exit_code(worst: Verdict) -> u8 {
 }
 
 fn run_all(args: &RunArgs) -> Result<Verdict, Box<dyn std::error::Error>> {
-    // a machine's assertion is caught and told as the run's outcome
+    // Silence the panic hook: a failed assertion in a machine is caught and reported as the run's verdict.
     std::panic::set_hook(Box::new(|_| {}));
     let mut scenario = find(args.scenario.as_deref())?;
     if let Some(removed) = &args.removed {
@@ -121,7 +121,8 @@ fn run_all(args: &RunArgs) -> Result<Verdict, Box<dyn std::error::Error>> {
     Ok(tally.worst())
 }
 
-/// Tells the story of a failed run, and makes it smaller if that was asked for.
+/// Prints the key events of a failed run. With `--shrink`, first shrinks the scenario, writes it to the given
+/// file, and prints the key events of the shrunk run.
 fn explain(args: &RunArgs, failed: &RunResult) -> Result<(), Box<dyn std::error::Error>> {
     let recording = Options { is_checking: true, is_recording: true };
     let Some(file) = &args.shrink else {

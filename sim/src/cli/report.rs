@@ -1,4 +1,5 @@
-//! What is printed of a batch: a line for each seed, progress of long ones, and the sum.
+//! Prints the results of a batch of runs: a line for each seed, the progress of long batches, and a final
+//! summary.
 
 use super::batch::Seeds;
 use highwater_core::sorted::SortedMap;
@@ -7,7 +8,7 @@ use serde::Serialize;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-/// One run, as `--json` prints it.
+/// The result of one run, as `--json` prints it.
 #[derive(Serialize)]
 struct Line<'a> {
     seed: u64,
@@ -20,7 +21,7 @@ struct Line<'a> {
     totals: Totals,
 }
 
-/// Adds up the runs of a batch and prints.
+/// Accumulates the results of a batch of runs, and prints them.
 #[derive(Debug)]
 pub(crate) struct Tally {
     seeds: Seeds,
@@ -35,11 +36,11 @@ pub(crate) struct Tally {
     told_at: Instant,
 }
 
-/// More seeds than this are not told one by one.
+/// The largest batch for which a line is printed for every seed. Larger batches print only the failing seeds.
 const LINES_MAX: u64 = 20;
 
 impl Tally {
-    /// Nothing has run yet.
+    /// Creates an empty summary for a batch over `seeds`.
     pub(crate) fn new(seeds: Seeds, is_json: bool) -> Self {
         Self {
             seeds,
@@ -55,12 +56,12 @@ impl Tally {
         }
     }
 
-    /// The worst verdict.
+    /// Returns the most severe verdict of the runs recorded so far.
     pub(crate) const fn worst(&self) -> Verdict {
         self.worst
     }
 
-    /// Takes a run in and prints its line.
+    /// Adds a run to the totals, and prints its line if the output format and batch size call for one.
     pub(crate) fn note(&mut self, outcome: &RunResult, cpu: Duration) {
         self.runs += 1;
         self.cpu += cpu;
@@ -115,7 +116,7 @@ impl Tally {
             totals: outcome.totals,
         };
         let text = serde_json::to_string(&line).expect("numbers and text always serialize");
-        // with standard output closed, the exit code is left to tell
+        // Ignore write errors: if standard output is closed, the exit code still reports the result.
         let _ = writeln!(std::io::stdout(), "{text}");
     }
 
@@ -132,7 +133,7 @@ impl Tally {
         let _ = write!(&err, "\r{} of {} seeds, {failed} failed ", self.runs, self.seeds.count());
     }
 
-    /// Prints the sum of a batch for people.
+    /// Prints the human-readable summary of the batch. Prints nothing with `--json`.
     pub(crate) fn finish(&self) {
         if self.is_json {
             return;

@@ -1,6 +1,6 @@
-//! The object store of a run that has one, and all that is drawn for it.
+//! The simulated object store of a run with tiered storage, and all random choices that concern it.
 //!
-//! These draws have a stream of their own, so a seed without a store runs as if there were no such thing.
+//! These choices use a separate random stream, so they do not affect the seeds that have no store.
 
 use super::faults::{Fault, PlannedFault, Profile};
 use super::queue::{MILLI, Time};
@@ -19,10 +19,11 @@ use std::time::Duration;
 const DRAWS: u64 = 0x4255_434b_4554_0000;
 const LOW_DISK_DRAWS: u64 = 0x4c4f_5744_4953_4b00;
 
-/// A tiered topic that has retention, and that is deleted and made again under its name.
+/// The name of a tiered topic that has retention limits, and that is deleted and recreated during a run.
 pub(crate) const ARCHIVE: &str = "archive";
 
-/// Each setting of the nodes, with the values of which a run draws one. A few batches fill a block, and a few pieces a page.
+/// The tiering settings of the nodes, each with the values from which a run picks one. The sizes are so small
+/// that a few batches fill a block, and a few chunks fill a manifest page.
 const SETTINGS: [(&str, &[&str]); 16] = [
     ("highwater.tiering.url", &["file:///simulated"]),
     ("highwater.tiering.backup", &["false", "false", "true"]),
@@ -42,7 +43,7 @@ const SETTINGS: [(&str, &[&str]); 16] = [
     ("remote.log.manager.task.retry.backoff.max.ms", &["1000"]),
 ];
 
-/// What is drawn for a run with a store.
+/// The random stream and request fault rates from which a run with an object store is set up.
 #[derive(Debug)]
 pub(crate) struct StorePlan {
     pub(crate) rng: Rng,
@@ -50,7 +51,7 @@ pub(crate) struct StorePlan {
 }
 
 impl StorePlan {
-    /// `None` if the run has no store.
+    /// Returns the store plan for a scenario, or `None` if the run has no object store.
     pub(crate) fn of(scenario: &Scenario) -> Option<Self> {
         let mut rng = Rng::new(scenario.seed ^ DRAWS);
         let is_drawn = rng.happens(500) && scenario.has_store;
@@ -62,12 +63,13 @@ impl StorePlan {
         Some(Self { rng, faults })
     }
 
-    /// The settings that the nodes get.
+    /// Picks a random value for each tiering setting of the nodes, and returns the (name, value) pairs.
     pub(crate) fn settings(&mut self) -> Vec<(&'static str, &'static str)> {
         SETTINGS.iter().map(|(name, values)| (*name, *self.rng.pick(values))).collect()
     }
 
-    /// What the operator does to the cluster's shape. Moves and unclean elections make replicas start over.
+    /// Returns the kinds of cluster changes that the operator makes: the scenario's, randomly extended with
+    /// replica moves and unclean elections. Both of these force replicas to restart their logs from the store.
     pub(crate) fn reshape(&mut self, scenario: &Scenario) -> Vec<Reshape> {
         let mut kinds = scenario.reshape.clone();
         for kind in [Reshape::Replicas, Reshape::Unclean] {
@@ -79,7 +81,8 @@ impl StorePlan {
         kinds
     }
 
-    /// Outages, missing objects, and pauses after which the members of the share group have to read from the store.
+    /// Generates the store-related faults of a run: outages, missing objects, low disk space, and pauses that
+    /// force the share group's members to read from the store.
     pub(crate) fn episodes(&mut self, scenario: &Scenario, sharers: Range<usize>) -> Vec<PlannedFault> {
         let mut rng = self.rng.fork();
         let mut faults = Vec::new();
@@ -114,7 +117,7 @@ impl StorePlan {
         faults
     }
 
-    /// The empty store.
+    /// Creates the run's object store, initially empty.
     pub(crate) fn into_bucket(mut self, profile: Profile) -> Bucket {
         let store = Arc::new(Mutex::new(SimStore::new(self.rng.fork(), self.faults)));
         let stall_permille = *self.rng.pick(&[0, 0, 30, 200]);
@@ -130,7 +133,8 @@ impl StorePlan {
     }
 }
 
-/// A third of the disks become short of room. Half of those stay so, and O73 then expects them to keep one segment.
+/// Generates faults that make about a third of the disks run low on space. Half of those disks stay low, and
+/// oracle O73 then expects them to retain one segment.
 fn low_disks(scenario: &Scenario) -> Vec<PlannedFault> {
     let mut rng = Rng::new(scenario.seed ^ LOW_DISK_DRAWS);
     let faults_end_ms = scenario.seconds * 1000;
@@ -149,28 +153,29 @@ fn low_disks(scenario: &Scenario) -> Vec<PlannedFault> {
     faults
 }
 
-/// The store of a run.
+/// The simulated object store of a run, with the fault state that concerns tiered storage.
 #[derive(Debug)]
 pub(crate) struct Bucket {
     pub(crate) store: SharedStore,
     pub(crate) clock: Arc<TaskClock>,
-    /// How its requests fail until the faults end.
+    /// The fault rates of requests to the store, which apply until the run's faults end.
     pub(crate) faults: StoreFaults,
-    /// Of a thousand proposals and inputs of uploaders, so many are held up on their way.
+    /// The probability, in permille, that an uploader's proposal or input is delayed.
     stall_permille: u32,
-    /// The nodes whose disks are short of room, counted from 0.
+    /// The zero-based indices of the nodes whose disks are low on space.
     pub(crate) low_disks: SortedSet<usize>,
-    /// For all that nodes draw because of the store.
+    /// The random stream for all choices that nodes make because the run has a store.
     pub(crate) rng: Rng,
 }
 
 impl Bucket {
-    /// A node's way to the store.
+    /// Returns a client through which `node` accesses the store.
     pub(crate) fn client(&self, node: usize) -> StoreClient {
         StoreClient { store: self.store.clone(), node, clock: self.clock.clone() }
     }
 
-    /// How long an uploader stands still between deciding and doing, while its replica goes on.
+    /// Randomly decides whether an uploader stalls between a decision and its execution, while its replica
+    /// keeps running. Returns the length of the stall, or `None` for no stall.
     pub(crate) fn stall(&mut self) -> Option<Time> {
         if !self.rng.happens(self.stall_permille) {
             return None;
@@ -187,14 +192,15 @@ impl Bucket {
         }
     }
 
-    /// Ends all faults of the store.
+    /// Ends all faults of the store, and stops stalling uploaders.
     pub(crate) fn calm(&mut self) {
         self.stall_permille = 0;
         self.store.lock().calm();
     }
 }
 
-/// The time for futures that the driver polls by hand. It notes when they want to be polled again.
+/// A simulated clock for futures that the driver polls manually. It records the times at which they must be
+/// polled again.
 #[derive(Debug, Default)]
 pub(crate) struct TaskClock {
     now: Arc<AtomicU64>,
@@ -206,7 +212,7 @@ impl TaskClock {
         self.now.store(now, Relaxed);
     }
 
-    /// The ends of the sleeps that have begun since the last call.
+    /// Returns the deadlines of all sleeps that have started since the last call.
     pub(crate) fn take_wakes(&self) -> Vec<Time> {
         std::mem::take(&mut self.wakes.lock())
     }
@@ -227,30 +233,31 @@ impl StoreClock for TaskClock {
     }
 }
 
-/// What the store was used for.
+/// Counters of the tiered storage activity in a run.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct TierTotals {
-    /// Pieces that were uploaded.
+    /// The number of chunks that were uploaded.
     pub pieces: u64,
-    /// Times that uploaded segments left a disk.
+    /// The number of times that a node deleted uploaded segments from its local disk.
     pub local_deletions: u64,
-    /// Those of them on a disk that was short of room.
+    /// The subset of `local_deletions` that happened on a disk that was low on space.
     pub low_disk_deletions: u64,
-    /// Reads that got records from the store.
+    /// The number of reads that returned records from the object store.
     pub cold_reads: u64,
-    /// Those of them that were for the share group.
+    /// The subset of `cold_reads` that served the share group.
     pub shared_cold_reads: u64,
-    /// Searches by time that ended in the store.
+    /// The number of offset lookups by timestamp that were resolved in the object store.
     pub cold_searches: u64,
-    /// Times that a replica started over at the store's end.
+    /// The number of times that a replica discarded its log and restarted it at the end offset of the object
+    /// store.
     pub start_overs: u64,
-    /// Deletions of records that were answered.
+    /// The number of DeleteRecords requests that succeeded.
     pub record_deletions: u64,
-    /// Backups of the metadata.
+    /// The number of metadata backups written to the object store.
     pub backups: u64,
-    /// Objects that sweeps deleted.
+    /// The number of objects that garbage collection deleted.
     pub swept: u64,
-    /// Restores that the oracles planned.
+    /// The number of restores from a backup that the oracles planned as a check.
     pub restores: u64,
 }
 

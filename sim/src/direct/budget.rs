@@ -1,4 +1,5 @@
-//! The budget of faults: of all that is injected, acknowledged records must survive every bit.
+//! The fault budget: limits the injected faults to those that acknowledged records must survive. A fault that
+//! would exceed the budget is skipped.
 
 use super::clients::member::OFFSETS_TOPIC;
 use super::node::cell::Cell;
@@ -13,20 +14,23 @@ use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC, TRANSACTIONS_T
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::PartitionState;
 
-/// When a node last may have lost something.
+/// The most recent times at which a node may have lost data, by cause. `None` means never.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Losses {
-    /// Its process ended in any other way than in good order.
+    /// When the node's process last ended without a clean shutdown.
     pub(crate) ended_at: Option<Time>,
-    /// One of its logs was found corrupt.
+    /// When one of the node's logs was last corrupted.
     pub(crate) corrupted_at: Option<Time>,
-    /// It lost what was not flushed.
+    /// When the node last lost unflushed data, as in a power loss.
     pub(crate) lost_power_at: Option<Time>,
 }
 
 impl World {
-    /// The budget of unclean ends: acknowledged records must survive what is injected (KIP-966). A killed process has
-    /// lost nothing, but its broker cannot prove that, so next to a power cut it counts as much as another one.
+    /// Whether the fault budget allows `node` to crash now: acknowledged records must survive every injected
+    /// fault (KIP-966).
+    ///
+    /// A killed process loses no data, but its broker cannot prove that. So when any node has lost power, a
+    /// kill counts as much as another power loss.
     pub(super) fn may_end(&self, node: usize, loses_power: bool) -> bool {
         let is_corrupt =
             |node: &Node| node.has_damage() || self.is_weak(node.index, node.losses.corrupted_at);
@@ -44,9 +48,13 @@ impl World {
         !has_lossy || weak + 1 < self.plan.min_isr
     }
 
-    /// One log of a node turns out to be corrupt at its next start: that is the loss of a copy, and one copy of an
-    /// acknowledged record is to be left. Of topics that an operator makes for fun there may be no other; and of one that
-    /// was just made this node may be the first in sync: then its partition rightly waits for an operator's word.
+    /// Kills `node` and corrupts one of its logs, which the node detects at its next start. Does nothing if the
+    /// fault budget does not allow the loss of that replica, because one copy of each acknowledged record must
+    /// remain.
+    ///
+    /// Only the workload's and the internal topics are chosen. A topic that the operator creates at random may
+    /// have no other replica. And for a new topic this node may be the only in-sync replica, so that the
+    /// partition would correctly wait for an operator's intervention.
     pub(super) fn corrupt_log(&mut self, node: usize, log: usize) {
         let topics = [TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, PAYMENTS, SCHEMAS_TOPIC];
         let Some(id) = self.log_to_lose(node, log, &topics) else { return };
@@ -59,14 +67,16 @@ impl World {
         self.nodes[node].corrupt_log(&self.env, id);
     }
 
-    /// A batch that clients wrote is damaged on a node's disk, and nobody knows yet: that copy is lost once somebody reads it.
+    /// Silently damages a client's batch on the disk of `node`, if the fault budget allows it. The replica is
+    /// lost once the batch is read.
     pub(super) fn damage_log(&mut self, node: usize, log: usize) {
         if let Some(id) = self.log_to_lose(node, log, &[TOPIC]) {
             self.nodes[node].damage_log(&mut self.env, id, log);
         }
     }
 
-    /// Which of a node's logs may be lost now, if one may.
+    /// Chooses a log of `node`, from one of `topics`, that the fault budget allows to be lost now. `log`
+    /// selects among the candidates, modulo their number. Returns `None` if no log may be lost.
     fn log_to_lose(&self, node: usize, log: usize, topics: &[&str]) -> Option<TopicPartition> {
         let others = (0..self.nodes.len()).filter(|other| *other != node);
         let weak = others.filter(|other| self.is_incomplete(*other)).count();
@@ -88,8 +98,8 @@ impl World {
         logs.get(log % logs.len().max(1)).copied()
     }
 
-    /// A disk is lost with everything on it: one in a run, while all other copies are complete and nobody else's vote is
-    /// missing.
+    /// Kills `node` and replaces its disk with an empty one. Happens at most once per run, and only while all
+    /// other nodes are up to vote and enough of them have complete replicas.
     pub(super) fn lose_disk(&mut self, node: usize) {
         let others = || (0..self.nodes.len()).filter(|other| *other != node);
         let weak = others().filter(|other| self.is_incomplete(*other)).count();
@@ -101,13 +111,14 @@ impl World {
         }
     }
 
-    /// Whether a node's end is arranged and has not come yet: it may fall together with another one's.
+    /// Whether a crash or log failure of `node` is armed but has not happened yet, so that it may coincide with
+    /// the failure of another node.
     fn is_doomed(&self, node: usize) -> bool {
         let disk = &self.env.disks[node];
         disk.flush_fails || disk.log_fails || disk.fuse.is_some()
     }
 
-    /// Whether a node may lack what it once had, or does not serve it.
+    /// Whether `node` may lack records that it once had, or cannot serve them.
     fn is_incomplete(&self, node: usize) -> bool {
         let held = &self.nodes[node];
         self.is_doomed(node)
@@ -116,7 +127,8 @@ impl World {
             || self.is_weak(node, held.losses.ended_at)
     }
 
-    /// Whether a node may lack what it once had: it has not proven since its last unclean end that it is in sync.
+    /// Whether `node` may still lack records after the loss at `lost_at`, because it has not yet proven that it
+    /// is back in sync. Returns `false` if `lost_at` is `None`.
     pub(super) fn is_weak(&self, node: usize, ended_at: Option<Time>) -> bool {
         let broker = broker_of(node);
         let image = &self.env.truth.image;

@@ -1,13 +1,15 @@
-//! Reject coverage: guards that never, or hardly ever, say no under the direct driver, and why.
+//! Rejection coverage: lists the guards that never, or hardly ever, reject under the direct driver, with the
+//! reasons.
 //!
-//! Whatever is not listed here has to reject in some run of a sweep: a guard that never does is not tested.
+//! Every guard that is not listed here must reject in some run of a seed sweep, because a guard that never
+//! rejects is untested.
 
 use highwater_core::guard::Guard;
 
-/// A reason, and the guards that it is the reason for.
+/// A reason why guards never reject under the direct driver, and the guards to which the reason applies.
 type Reason = (&'static str, &'static [Guard]);
 
-/// See the [module](self).
+/// The guards that need not reject in any run of a seed sweep, grouped by reason.
 const SILENT: &[Reason] = &[
     (
         "a right expression that a wrong one takes the place of: planted, not asked",
@@ -100,27 +102,30 @@ const SILENT: &[Reason] = &[
     (
         "a second line: another check of the same fact comes first",
         &[
-            // The high watermark stands still below the least ISR, so that nobody is answered there.
+            // The high watermark does not advance while the ISR is below its minimum size, so no produce
+            // request is acknowledged then.
             Guard::AckMinIsr,
-            // A leader epoch has one leader.
+            // Each leader epoch has only one leader.
             Guard::AlterPartitionLeader,
-            // A coordinator resigns in the step in which its replica ceases to lead.
+            // A coordinator resigns in the same step in which its replica stops being the leader.
             Guard::AppendLeaderEpoch,
-            // Leaders hear of failed logs, and do not propose them.
+            // Leaders learn of failed logs, and do not propose those replicas for the ISR.
             Guard::IsrMemberHealthy,
-            // A session of an older life is refused whole (ReplicaSessionSequence).
+            // A session from an older broker incarnation is rejected entirely (ReplicaSessionSequence).
             Guard::FollowerBrokerEpoch,
-            // A fetcher has one leader, and compares the epoch before a cell sees the answer.
+            // A fetcher has one leader, and checks the epoch before a cell sees the reply.
             Guard::ReplicaAnswerLeader,
             Guard::ReplicaBatchEpoch,
-            // A piece is of the download that goes on (QuorumFetchReplyCurrent).
+            // A snapshot part always belongs to the current download (QuorumFetchReplyCurrent).
             Guard::QuorumSnapshotPieceNext,
-            // A leader has all that is committed, and nodes snapshot committed metadata only: asked of a broken peer.
+            // A leader has all committed records, and nodes snapshot only committed metadata. These guards
+            // reject only a faulty peer.
             Guard::QuorumTruncateUncommitted,
             Guard::QuorumSnapshotCommitted,
-            // Reports are taken in order, and whoever was made anew told of the failure before (HealthReportInOrder).
+            // Health reports are applied in order, and a replica reports its failure before it is recreated
+            // (HealthReportInOrder).
             Guard::MendedOutsideIsr,
-            // An uploader asks only for deletions below the pointer and the border.
+            // An uploader requests only deletions below the manifest pointer and the producer snapshot.
             Guard::LocalDeletionBelowPointer,
         ],
     ),
@@ -181,7 +186,8 @@ const SILENT: &[Reason] = &[
     ("replicas move only where a scenario reshapes them", &[Guard::ReassignmentKeepsMinimum]),
 ];
 
-/// Why a guard need not reject here; none if it has to.
+/// Returns the reason why the guard called `name` need not reject under the direct driver, or `None` if the
+/// guard must reject in some run of a seed sweep.
 pub fn silence(name: &str) -> Option<&'static str> {
     let is_meant = |guards: &[Guard]| guards.iter().any(|guard| guard.name() == name);
     SILENT.iter().find(|(_, guards)| is_meant(guards)).map(|(why, _)| *why)

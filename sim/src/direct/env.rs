@@ -1,4 +1,5 @@
-//! What every step of a run shares: time, the queue, the network, the disks' moods, the trace and the truth.
+//! The environment that all steps of a run share: the time, the event queue, the network, the disks' fault
+//! state, the trace and the ground truth.
 
 use super::bucket::{Bucket, TierTotals};
 use super::message::{Caller, Event, Message};
@@ -22,137 +23,144 @@ use highwater_core::time::{Instant, Now, Timestamp};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The wall clock at the beginning of every run: any day will do.
+/// The wall-clock time at the start of every run, in milliseconds since the Unix epoch. The date is arbitrary.
 pub(crate) const WALL_MS_BEGIN: i64 = 1_700_000_000_000;
 
-/// Of a thousand runs, in so many threads stand still now and then, and for how long at most.
+/// The share of runs, in permille, in which threads are occasionally preempted.
 const PREEMPTED_RUNS_PERMILLE: u32 = 250;
+/// The longest time for which a simulated thread is preempted.
 const PREEMPTION_MAX: Time = 10 * MILLI;
 
-/// How a node's disk behaves.
+/// The faults that are currently active or armed on one node's simulated disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskMood {
-    /// Of a thousand appends, so many answer later.
+    /// The probability, in permille, that an append completes late.
     pub(crate) slow_append_permille: u32,
-    /// The longest that a slow operation takes.
+    /// The maximum extra delay of a slow append or flush.
     pub(crate) slow_max: Time,
-    /// The next flush fails.
+    /// Whether the next flush fails.
     pub(crate) flush_fails: bool,
-    /// The next write or sync of a partition's log fails, and the node goes on without it.
+    /// Whether the next write or sync of a partition's log fails. The node then continues without that replica.
     pub(crate) log_fails: bool,
-    /// After so many more operations nothing is done any more: the process has died between two of them.
+    /// A countdown of disk operations, at whose end the process crashes. At `Some(0)` the process has crashed
+    /// and no operation executes. `None` means that no crash is armed.
     pub(crate) fuse: Option<u32>,
 }
 
-/// A step has shown something that oracles look at once it is over, with all nodes at hand.
+/// An event that a step records for the oracles. They check it after the step has ended, when all nodes can be
+/// inspected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Hook {
-    /// A replica became leader.
+    /// The replica of `partition` on `node` became the leader.
     Led { node: usize, partition: TopicPartition },
-    /// A leader's high watermark moved.
+    /// The high watermark of the leader on `node` advanced.
     Committed { node: usize, partition: TopicPartition },
-    /// acks=all was answered for everything before `end`.
+    /// An acks=all produce request was acknowledged for all offsets before `end`.
     Acked { partition: TopicPartition, end: Offset },
-    /// A batch of a producer to the mirror's topic was acknowledged.
+    /// A batch that a producer wrote to the mirrored topic was acknowledged.
     MirrorAcked { writer: usize, sequence: Sequence, offset: Offset },
-    /// A follower has cut its log.
+    /// A follower truncated its log.
     Truncated { node: usize, partition: TopicPartition },
-    /// A disk has given up what lies before `to`.
+    /// A node deleted the records before offset `to` from its local disk.
     LeftDisk { node: usize, partition: TopicPartition, to: Offset },
-    /// A deletion of the records before `before` was answered.
+    /// A request to delete the records before offset `before` succeeded.
     Deleted { partition: TopicPartition, before: Offset },
-    /// A coordinator has read its log.
+    /// A coordinator finished loading its state from the log of `partition`.
     Loaded { node: usize, partition: TopicPartition },
-    /// A replica of the metadata log has learned what is committed, or as its leader made it so.
+    /// A replica of the metadata log advanced its commit offset to `through`. `is_first` is true if the replica
+    /// is the leader that committed the records, and false if it learned of the commit.
     MetadataCommitted { node: usize, through: Offset, is_first: bool },
-    /// A node became the active controller, or ceased to be.
+    /// A node became the active controller, or stopped being the active controller.
     ControllerChanged { node: usize },
-    /// The process has stopped in good order.
+    /// The node's process completed a clean shutdown.
     Stopped { node: usize },
-    /// The process dies here.
+    /// The node's process crashed during this step.
     Died { node: usize },
 }
 
-/// What a step of a cell leaves for its node to do.
+/// Follow-up work that a cell's step queues for its own node to carry out after the step.
 #[derive(Debug)]
 pub(crate) enum Local {
-    /// A leader wants another ISR.
+    /// The leader of `partition` proposes a new ISR, which the node forwards to the controller.
     Propose { partition: TopicPartition, proposal: IsrProposal },
-    /// A replica's log has failed.
+    /// The log of the local replica of `partition` has failed.
     LogFailed { partition: TopicPartition },
-    /// There is something to tell a follower.
+    /// A partition has an update for the replication session of the follower `broker`.
     Woken { broker: BrokerId, place: (Slot, WatchNumber) },
-    /// A partition has news for a client's fetch, or its session.
+    /// A partition has an update for a client's waiting fetch or fetch session.
     FetchNews { watcher: Watcher, place: (Slot, WatchNumber) },
-    /// A partition has news for the share group.
+    /// A partition that the share group watches has an update.
     ShareNews { partition: TopicPartition, watch: u64 },
-    /// The object store has answered a read of the share group.
+    /// A read from the object store on behalf of the share group has completed.
     ShareStoreNews { partition: TopicPartition },
-    /// The keeper of the share group's state has answered, or cannot be reached.
+    /// The share coordinator has replied to a request. An error means that it could not be reached.
     ShareAnswered { correlation: u64, answer: Result<ShareStateReply, ErrorCode> },
-    /// A message about a transaction is for another cell.
+    /// A transaction message must be routed to another cell.
     Transaction(Box<TxnMessage>),
-    /// A heartbeat goes to its coordinator again, with the topics of its pattern.
+    /// A consumer heartbeat must be resubmitted to its group coordinator, now with the topics that match its
+    /// subscription pattern.
     Matched { caller: Caller, at: PartitionIndex, request: Box<GroupRequest> },
-    /// A call of the schema registry takes its next step.
+    /// A schema registry request is ready for its next step.
     Schemas(Box<SchemaWork>),
-    /// A follower stands elsewhere, or follows another leader than before.
+    /// A follower's fetch position or leader has changed.
     Moved { partition: TopicPartition, change: FollowChange },
 }
 
-/// How much happened.
+/// Counters of the activity in a run, or the sums over several runs.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Totals {
-    /// Messages that arrived.
+    /// The number of network messages that were delivered.
     pub delivered: u64,
-    /// Events of every kind.
+    /// The number of events of any kind that the event loop processed.
     pub events: u64,
-    /// Records acknowledged to producers.
+    /// The number of records that were acknowledged to producers.
     pub acked: u64,
-    /// Records that consumers read.
+    /// The number of records that consumers read.
     pub read: u64,
-    /// Offset commits acknowledged.
+    /// The number of offset commits that were acknowledged.
     pub commits: u64,
-    /// Generations that a member synced.
+    /// The number of successful SyncGroup responses, one per group member and generation.
     pub generations: u64,
-    /// Records that members of the share group have finished with.
+    /// The number of records that members of the share group accepted or rejected, with the broker's
+    /// confirmation.
     pub shared: u64,
-    /// Transactions that were committed.
+    /// The number of transactions that were committed.
     pub transactions: u64,
-    /// Registrations of schemas that were acknowledged.
+    /// The number of schema registrations that were acknowledged.
     pub schemas: u64,
-    /// Administrative requests that succeeded.
+    /// The number of administrative requests that succeeded.
     pub admin: u64,
-    /// Those of them that changed the cluster's shape.
+    /// The subset of `admin` that changed replica assignments, leaders, partition counts or voters.
     pub reshaped: u64,
-    /// Elections of partition leaders that were seen.
+    /// The number of times that a replica became the leader of a partition.
     pub elections: u64,
-    /// Crashes and power cuts.
+    /// The number of times that a node's process ended, by a crash, a power loss or a shutdown.
     pub crashes: u64,
-    /// Faults of every kind.
+    /// The number of planned faults of any kind that came due, including those that the fault budget skipped.
     pub faults: u64,
-    /// What became of consumers' fetches.
+    /// The counters of consumers' fetch requests.
     pub fetches: FetchTotals,
-    /// What the object store was used for.
+    /// The counters of tiered storage activity.
     pub tier: TierTotals,
 }
 
-/// What became of consumers' fetches.
+/// Counters of consumers' fetch requests, by session use and by outcome.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct FetchTotals {
-    /// Fetches without a session.
+    /// The number of fetches that used no fetch session.
     pub sessionless: u64,
-    /// Fetches that named only what had changed in their session.
+    /// The number of incremental fetches, which list only the partitions that changed in their session.
     pub incremental: u64,
-    /// Partitions that were taken out of a session.
+    /// The number of partitions that were removed from a fetch session.
     pub forgotten: u64,
-    /// Times that a consumer was told that its session is gone, or at another epoch.
+    /// The number of times that a consumer's fetch failed because its session was unknown or had a different
+    /// epoch.
     pub sessions_lost: u64,
-    /// Fetches that waited, and got records before their time was over.
+    /// The number of fetches that waited, and received records before their wait expired.
     pub filled: u64,
-    /// Fetches that waited for all of `max.wait`.
+    /// The number of fetches that waited for the full `max.wait`.
     pub expired: u64,
-    /// Those of them that had records, but less than `min.bytes`.
+    /// The subset of `expired` fetches that returned some records, but less than `min.bytes`.
     pub short: u64,
 }
 
@@ -168,25 +176,27 @@ impl std::ops::AddAssign for FetchTotals {
     }
 }
 
+/// The simulated environment that is passed to every step of a node or client.
 #[derive(Debug)]
 pub(crate) struct Env {
     pub(crate) now: Time,
-    /// The node whose step this is. While a client takes its step, this means nothing.
+    /// The node that executes the current step. Meaningless during a client's step.
     pub(crate) here: Here,
     pub(crate) queue: Queue<Event>,
     pub(crate) network: Network,
     pub(crate) trace: Trace,
     pub(crate) truth: Truth,
     pub(crate) disks: Vec<DiskMood>,
-    /// How far the wall clock of each node is ahead.
+    /// For each node, how far its wall clock is ahead of the true time, in milliseconds. Negative if it is
+    /// behind.
     pub(crate) clock_errors_ms: Vec<i64>,
     pub(crate) hooks: Vec<Hook>,
     pub(crate) local: VecDeque<Local>,
     pub(crate) totals: Totals,
-    /// The object store, if the run has one.
+    /// The object store, or `None` if the run has no tiered storage.
     pub(crate) bucket: Option<Bucket>,
     disk_rng: Rng,
-    /// For the pauses of threads; none in a run without them.
+    /// The random stream for thread preemptions, or `None` in a run without preemptions.
     preemption_rng: Option<Rng>,
     tokens: u64,
 }
@@ -220,18 +230,19 @@ impl Env {
         }
     }
 
-    /// Both clocks of the node whose step this is.
+    /// Returns the monotonic and wall-clock time as the current node sees it, including the node's clock skew.
     pub(crate) fn clock(&self) -> Now {
         let right = self.right_clock();
         Now { wall: Timestamp(right.wall.0 + self.clock_errors_ms[self.here.node]), ..right }
     }
 
-    /// The time by which that node judges ages. It began with a right clock, and no run lasts until it believes another.
+    /// Returns the wall-clock time that the current node uses to compute ages for expiry. The node is assumed
+    /// to have started with a correct clock, and no run lasts long enough for it to accept a clock jump.
     pub(crate) fn ageing_time(&self) -> Timestamp {
         ClockWatch::new(self.right_clock()).ageing_time(self.clock())
     }
 
-    /// Both clocks as they should be, and as clients have them.
+    /// Returns the monotonic and wall-clock time without any skew. Clients use this time.
     pub(crate) fn right_clock(&self) -> Now {
         Now {
             mono: Instant::from_nanos(self.now),
@@ -239,18 +250,19 @@ impl Env {
         }
     }
 
-    /// The object store, for a step that only a run with one takes.
+    /// Returns the run's object store. Panics if the run has none.
     pub(crate) const fn bucket(&mut self) -> &mut Bucket {
         self.bucket.as_mut().expect("the run has a store")
     }
 
-    /// A number that nothing else in this run has.
+    /// Returns a number that is unique within this run.
     pub(crate) const fn fresh(&mut self) -> u64 {
         self.tokens += 1;
         self.tokens
     }
 
-    /// Puts a client's or a node's message on the network.
+    /// Sends a message over the simulated network, which may delay, duplicate or drop it. A node that has
+    /// crashed in this step sends nothing.
     pub(crate) fn send(&mut self, from: Place, to: Place, message: Message) {
         if self.is_dead(from) {
             return;
@@ -264,19 +276,20 @@ impl Env {
         if let Some(at) = fate.at {
             self.queue.push(at, Event::Deliver { from, to, message });
         } else if matches!(message, Message::Response { .. }) {
-            // an answer is lost with its connection, and the client notices
+            // A response is lost only together with its connection, so the client sees a connection reset.
             let reset = Message::Link { is_up: false };
             self.queue.push(self.now + 5 * MILLI, Event::Deliver { from, to, message: reset });
         }
     }
 
-    /// Whether the node's process has died within the present step: what its machines say from then on counts for
-    /// nothing.
+    /// Whether `endpoint` is a node whose process has crashed during the current step. All later output of its
+    /// machines is discarded.
     pub(crate) fn is_dead(&self, place: Place) -> bool {
         self.disks.get(place as usize).is_some_and(|disk| disk.fuse == Some(0))
     }
 
-    /// Asks this node's disk for one operation: false if the process died before it.
+    /// Counts one operation on the current node's disk towards an armed crash. Returns `false` if the process
+    /// crashed before the operation, which then must not execute.
     pub(crate) fn disk_operation(&mut self) -> bool {
         let node = self.here.node;
         match &mut self.disks[node].fuse {
@@ -293,27 +306,29 @@ impl Env {
         }
     }
 
-    /// How long an append takes: nothing for most.
+    /// Returns a random delay for an append on the current node's disk, or `None` if the append completes at
+    /// once, as most do.
     pub(crate) fn append_delay(&mut self) -> Option<Time> {
         let mood = self.disks[self.here.node];
         let is_slow = mood.slow_append_permille > 0 && self.disk_rng.happens(mood.slow_append_permille);
         is_slow.then(|| 1 + self.disk_rng.below(mood.slow_max.max(1)))
     }
 
-    /// How long a flush takes.
+    /// Returns a random duration for a flush on the current node's disk.
     pub(crate) fn flush_delay(&mut self) -> Time {
         let slow = self.disks[self.here.node].slow_max;
         let usual = 200 * MICRO + self.disk_rng.below(2 * MILLI);
         if slow > 0 && self.disk_rng.happens(200) { usual + self.disk_rng.below(slow) } else { usual }
     }
 
-    /// How long reading a log takes.
+    /// Returns a random duration for reading a log from disk.
     pub(crate) fn load_delay(&mut self) -> Time {
         let scale = *self.disk_rng.pick(&[MILLI, MILLI, 20 * MILLI, 500 * MILLI]);
         100 * MICRO + self.disk_rng.below(scale)
     }
 
-    /// How long a thread stands still between two steps that take no lock in common: a node's others go on meanwhile.
+    /// Randomly decides whether a thread is preempted between two steps that share no lock, and returns for how
+    /// long. The node's other threads keep running during the preemption.
     pub(crate) fn preemption(&mut self) -> Option<Duration> {
         let rng = self.preemption_rng.as_mut()?;
         rng.happens(500).then(|| Duration::from_nanos(1 + rng.below(PREEMPTION_MAX)))

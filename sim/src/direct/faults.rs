@@ -1,6 +1,6 @@
-//! What goes wrong in a run: a list of faults with their times, drawn from the seed or written in a scenario.
+//! The fault plan of a run: a list of timed faults, either generated from the seed or written in a scenario.
 //!
-//! The whole plan exists before the run begins, so that a failing one can be made smaller fault by fault.
+//! The complete plan exists before the run starts, so that a failing plan can be shrunk one fault at a time.
 
 use super::network::NetworkFaults;
 use crate::shared::ageing::{self, Ageing, Episode};
@@ -9,121 +9,130 @@ use crate::shared::scenario::Scenario;
 use crate::shared::tier::Outage;
 use serde::{Deserialize, Serialize};
 
-/// One thing that goes wrong, or stops to. Nodes are named by their ids, from 1 on; clients count from 0.
+/// An event that starts or ends a fault. Nodes are identified by their ids, which start at 1, and clients by
+/// their zero-based index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Fault {
-    /// The process dies; its page cache stays.
+    /// Kills the node's process. Unflushed data survives in the page cache.
     Kill { node: usize },
-    /// The machine loses power: what was not flushed may be gone.
+    /// Cuts the power of the node's machine, so unflushed data may be lost.
     PowerCut { node: usize },
-    /// The process dies between two disk operations.
+    /// Arms a crash of the node's process between two future disk operations.
     DieAfter {
         node: usize,
-        /// So many operations from now.
+        /// The number of disk operations from now until the crash.
         operations: u32,
-        /// Whether the machine goes with it.
+        /// Whether the machine also loses power in the crash.
         loses_power: bool,
     },
-    /// The next flush fails, and the node takes itself down.
+    /// Makes the node's next flush fail, after which the node terminates itself.
     FlushError { node: usize },
-    /// The next write or sync of one partition's log fails. The node goes on without that replica.
+    /// Makes the next write or sync of one partition's log fail. The node continues without that replica.
     LogError { node: usize },
-    /// The process dies, and one of its partitions' logs is found corrupt when it is opened. The direct driver only.
+    /// Kills the node's process and corrupts one of its partition logs, which the node detects when it opens
+    /// the log. Direct driver only.
     CorruptLog {
         node: usize,
-        /// Which of its logs: they are counted from 0, and over again.
+        /// The zero-based index of the log to corrupt, modulo the number of eligible logs.
         log: usize,
     },
-    /// A batch in one of its partitions' logs is overwritten on the device, and nobody knows before it is read. The direct
-    /// driver only.
+    /// Overwrites a batch in one of the node's partition logs on disk. The damage goes unnoticed until the
+    /// batch is read. Direct driver only.
     DamageLog {
         node: usize,
-        /// Which of its logs, and which batch: both are counted from 0, and over again.
+        /// Selects both the log and the batch to damage: a zero-based index, modulo the number of logs or
+        /// batches.
         log: usize,
     },
-    /// The process is asked to stop in good order.
+    /// Requests a clean shutdown of the node's process.
     Stop { node: usize },
-    /// A process that is not running starts.
+    /// Starts the node's process, unless it is already running.
     Start { node: usize },
-    /// The process dies and its disk is replaced by an empty one, under the same node id.
+    /// Kills the node's process and replaces its disk with an empty one. The node keeps its id.
     EmptyDisk { node: usize },
-    /// The process stands still.
+    /// Suspends the node's process until a `Resume`.
     Pause { node: usize },
-    /// It goes on, with old timers.
+    /// Resumes a paused node. Timers that expired during the pause fire late.
     Resume { node: usize },
-    /// A client stands still.
+    /// Suspends a client until a `ResumeClient`.
     PauseClient { client: usize },
-    /// It goes on.
+    /// Resumes a paused client.
     ResumeClient { client: usize },
-    /// A member of a group dies for good, or where the scenario `varies` a producer or consumer. The direct driver only.
+    /// Permanently kills a group member. If the scenario sets `varies`, it can also kill a producer or
+    /// consumer. Direct driver only.
     KillClient { client: usize },
-    /// One direction of a link is cut, or mended.
+    /// Disconnects or restores one direction of the link between two nodes.
     Cut {
-        /// From this node.
+        /// The id of the sending node.
         from: usize,
-        /// To that one.
+        /// The id of the receiving node.
         to: usize,
-        /// Whether it is cut.
+        /// `true` disconnects the link, and `false` restores it.
         is_cut: bool,
     },
-    /// A node is cut off from the other nodes, or joined again. Clients still reach it.
+    /// Partitions a node from all other nodes, or reconnects it. Clients can still reach the node.
     Isolate {
         node: usize,
-        /// Whether it is cut off.
+        /// `true` isolates the node, and `false` reconnects it.
         is_cut: bool,
     },
-    /// Everything from and to a node takes so many times as long.
+    /// Multiplies the latency of all messages from and to a node.
     SlowLinks {
         node: usize,
-        /// 1 is as usual.
+        /// The latency multiplier. 1 restores the normal latency.
         factor: u32,
     },
-    /// A disk takes its time.
+    /// Delays some appends and flushes on the node's disk.
     SlowDisk {
         node: usize,
-        /// Of a thousand appends, so many take longer.
+        /// The probability, in permille, that an append is delayed.
         permille: u32,
-        /// At most so long.
+        /// The maximum delay of a disk operation, in milliseconds.
         max_ms: u64,
     },
-    /// A machine's wall clock is set wrong, or right again.
+    /// Sets or removes a skew on the wall clock of the node's machine.
     SetClock {
         node: usize,
-        /// How far it is ahead from now on; behind if negative.
+        /// How far the wall clock is ahead of the true time from now on, in milliseconds. Negative if it is
+        /// behind.
         ahead_ms: i64,
     },
-    /// The object store stops serving, or serves again. The direct driver only.
+    /// Starts or ends an outage of the object store. Direct driver only.
     StoreOutage {
-        /// For which node; for all if it is not said.
+        /// The id of the node that the outage affects. `None` affects all nodes.
         node: Option<usize>,
-        /// What its requests meet; the outage ends if it is not said.
+        /// The way in which requests to the store fail. `None` ends the outage.
         outage: Option<Outage>,
     },
-    /// Somebody deletes an object of a partition from the store. The direct driver only.
+    /// Removes one of the partitions' objects from the store, as an accidental deletion would. Direct driver
+    /// only.
     TakeObject {
-        /// Which: they are counted from 0, and over again.
+        /// The zero-based index of the object to remove, modulo the number of objects.
         object: usize,
     },
-    /// An operator recovers those objects. The direct driver only.
+    /// Restores the objects that `TakeObject` removed, as an operator would. Direct driver only.
     PutBackObjects,
-    /// A disk is short of room, so that uploaded segments leave it early, or has room again. The direct driver only.
+    /// Makes a node's disk low on space, so that the node deletes uploaded segments early, or ends that state.
+    /// Direct driver only.
     LowDisk {
         node: usize,
-        /// Whether it begins or ends. It outlasts the other faults unless it is ended.
+        /// `true` starts the shortage of disk space, and `false` ends it. Unlike other faults, it persists
+        /// after the run's fault phase unless it is ended explicitly.
         is_low: bool,
     },
 }
 
 impl Fault {
-    /// Whether whole nodes lack it. Their logs fail by what is done to their disks, and they draw the faults of their store.
+    /// Whether only the direct driver supports this fault. The full-node driver makes logs fail through disk
+    /// faults, and generates its own object store faults.
     pub const fn needs_direct_driver(&self) -> bool {
         matches!(self, Self::LogError { .. } | Self::CorruptLog { .. } | Self::DamageLog { .. })
             || matches!(self, Self::StoreOutage { .. } | Self::TakeObject { .. } | Self::PutBackObjects)
             || matches!(self, Self::LowDisk { .. })
     }
 
-    /// The ids of the nodes that it names.
+    /// Returns the ids of the nodes that this fault refers to.
     pub fn nodes(&self) -> impl Iterator<Item = usize> {
         let named = match *self {
             Self::Cut { from, to, .. } => [Some(from), Some(to)],
@@ -152,50 +161,51 @@ impl Fault {
     }
 }
 
-/// A fault and its time.
+/// A fault, and the time at which it is injected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedFault {
-    /// Milliseconds since the run began.
+    /// The injection time, in milliseconds since the start of the run.
     pub at_ms: u64,
     #[serde(flatten)]
     pub fault: Fault,
 }
 
-/// Which faults are drawn, and how often.
+/// Selects which kinds of faults are generated for a run, and how often they occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Profile {
-    /// All kinds; about half of them are off in a run.
+    /// All kinds of faults. Each run randomly disables about half of the kinds.
     #[default]
     Mixed,
-    /// Short isolations and kills: leaders change all the time.
+    /// Frequent isolations and kills, so that leaders change constantly.
     FastElections,
-    /// Nothing fails but answers get lost, late and twice.
+    /// No node fails, but messages and responses are lost, delayed and duplicated.
     LostAnswers,
-    /// Power cuts, failed flushes, deaths between disk operations.
+    /// Power losses, failed flushes, and crashes between disk operations.
     PowerLoss,
-    /// Processes and clients stand still and go on.
+    /// Nodes and clients are paused and later resume with stale state.
     Zombie,
-    /// One direction of links is cut.
+    /// Links between nodes are disconnected in one direction only.
     OneWay,
-    /// Logs of single partitions fail or are corrupt, while leaders change.
+    /// The logs of individual partitions fail or are corrupted, while leaders change.
     FailingLogs,
-    /// Nothing.
+    /// No faults are generated.
     None,
 }
 
-/// Everything that goes wrong in a run.
+/// All faults of a run: the timed faults, the network's fault rates, and the limits on injecting them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FaultPlan {
     pub(crate) faults: Vec<PlannedFault>,
     pub(crate) network: NetworkFaults,
-    /// How many copies an acknowledged record has: the bound of what may be lost at a time.
+    /// The scenario's `min.insync.replicas`: the number of copies of an acknowledged record, which bounds how
+    /// many replicas may be lost at a time.
     pub(crate) min_isr: usize,
-    /// Whether [`Fault::KillClient`] ends producers and consumers, too.
+    /// Whether [`Fault::KillClient`] can also kill producers and consumers, and not only group members.
     pub(crate) kills_any_client: bool,
 }
 
-/// A kind of trouble, of which one episode is drawn at a time.
+/// A kind of fault episode. An episode is a fault together with the later event that ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FaultKind {
     Kill,
@@ -247,12 +257,12 @@ impl Profile {
         }
     }
 
-    /// Whether records are damaged now and then.
+    /// Whether this profile occasionally damages batches on disk.
     const fn damages_logs(self) -> bool {
         matches!(self, Self::Mixed | Self::FailingLogs)
     }
 
-    /// How long it is quiet between two episodes, in milliseconds.
+    /// Returns the minimum and maximum time between the starts of two fault episodes, in milliseconds.
     const fn quiet(self) -> (u64, u64) {
         match self {
             Self::FastElections => (50, 900),
@@ -281,7 +291,8 @@ impl Profile {
 }
 
 impl FaultPlan {
-    /// The plan of a scenario: as it is written, or drawn. `of_store` are the drawn faults of its object store.
+    /// Returns the fault plan of a scenario: the faults that the scenario lists, or else randomly generated
+    /// faults merged with `store_faults`, the generated faults of the object store.
     pub(crate) fn of(scenario: &Scenario, clients: usize, of_store: Vec<PlannedFault>, mut rng: Rng) -> Self {
         let drawn_network = scenario.profile.network(&mut rng);
         let mut drawn = draw(scenario, clients, &mut rng);
@@ -311,7 +322,7 @@ fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault>
     }
     let (quiet_min, quiet_max) = scenario.profile.quiet();
     let end = scenario.seconds * 1000;
-    // the cluster is to be up first
+    // Give the cluster time to start before the first fault.
     let mut at = 1500 + rng.within(quiet_min, quiet_max);
     while at < end {
         let node = 1 + rng.below(scenario.nodes as u64) as usize;
@@ -323,7 +334,8 @@ fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault>
     if scenario.profile.damages_logs() {
         damage(&mut faults, scenario.nodes, end, rng);
     }
-    // Late in the run: after the faults no member comes or goes, so only a time-out removes the dead.
+    // Kill clients late in the run: no member joins or leaves after the faults end, so only a session timeout
+    // can remove the dead members.
     while clients > 0 && rng.happens(500) {
         let fault = Fault::KillClient { client: rng.below(clients as u64) as usize };
         faults.push(PlannedFault { at_ms: end - rng.within(1, end / 4), fault });
@@ -332,7 +344,8 @@ fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault>
     faults
 }
 
-/// Adds clocks that jump and long absences. No other episode starts a node that is to stay away.
+/// Adds wall-clock jumps and long node outages. Removes any `Start` of another episode that would end such an
+/// outage early.
 fn add_ageing(faults: &mut Vec<PlannedFault>, scenario: &Scenario) {
     let episodes = ageing::draw(scenario.seed, scenario.nodes, (1500, scenario.seconds * 1000));
     for Episode { node, from_ms, until_ms, kind } in episodes {
@@ -352,7 +365,7 @@ fn add_ageing(faults: &mut Vec<PlannedFault>, scenario: &Scenario) {
     faults.sort_by_key(|planned| planned.at_ms);
 }
 
-/// Damages logs in some of the runs, whatever else goes wrong there.
+/// Adds `DamageLog` faults to some runs, independently of the fault kinds that are enabled in the run.
 fn damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng: &mut Rng) {
     let mut at_ms = 2000 + rng.within(0, 4000);
     while at_ms < end_ms && rng.happens(600) {
@@ -362,7 +375,7 @@ fn damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng: &mut R
     }
 }
 
-/// Adds one episode: its begin and its end.
+/// Adds one fault episode: the fault at `start_ms`, and the event that ends it.
 fn episode(
     faults: &mut Vec<PlannedFault>,
     trouble: FaultKind,
@@ -389,7 +402,7 @@ fn episode(
         }
         FaultKind::Stop => {
             plan(at, Fault::Stop { node });
-            // whoever cannot hand over in time is killed by an impatient operator
+            // An operator kills a node that has not finished its controlled shutdown in time.
             plan(until + 3000, Fault::Kill { node });
             plan(until + 3010, Fault::Start { node });
         }
@@ -404,7 +417,7 @@ fn episode(
         }
         FaultKind::LogError => {
             plan(at, Fault::LogError { node });
-            // the operator hears of it and starts the node anew; now and then before the log has failed
+            // The operator restarts the node, sometimes before the log has actually failed.
             plan(until, Fault::Kill { node });
             plan(until + 10, Fault::Start { node });
         }

@@ -1,5 +1,5 @@
-//! What travels between clients and nodes, and what happens at a given time. Values go as they are: nothing is
-//! encoded, record batches are shared handles.
+//! The messages that simulated clients and nodes exchange, and the events of the event queue. Messages are
+//! passed as values: nothing is encoded, and record batches are shared handles.
 
 use super::network::Place;
 use super::node::store::StoredBatch;
@@ -28,32 +28,36 @@ use std::time::Duration;
 /// A message on the simulated network.
 #[derive(Debug)]
 pub(crate) enum Message {
-    /// From a client; its answer names the same number.
+    /// A client's request to a node. The response carries the same `id`.
     Request { id: u64, order: Order, body: Request },
-    /// To a client.
+    /// A node's response to the client request with this `id`.
     Response { id: u64, body: Response },
-    /// Between replicas of the metadata log.
+    /// A message between two replicas of the metadata log.
     Quorum { from: ReplicaKey, message: quorum::Message, payload: Bytes },
-    /// From a broker to what it takes for the active controller.
+    /// A broker's request to the node that it believes to be the active controller.
     BrokerRequest(BrokerRequest),
-    /// From a controller.
+    /// A controller's reply to a broker's request.
     BrokerReply(BrokerReply),
-    /// From a follower to its leader.
+    /// A follower's fetch request to its leader.
     ReplicaFetch(ReplicaFetch),
-    /// The answer, with the batches of each answer that has some.
+    /// A leader's reply to a follower's fetch. `parts` holds the batches of each partition in the reply that
+    /// has any.
     ReplicaFetchReply { reply: ReplicaFetchReply, parts: Vec<Vec<StampedBatch>> },
-    /// From the leader of a partition to the keeper of a share group's state.
+    /// A request from a partition leader to the share coordinator, which leads `partition` of the share state
+    /// topic.
     ShareState { correlation: u64, at: TopicPartition, request: ShareStateRequest },
-    /// Its answer.
+    /// The share coordinator's reply to the `ShareState` request with the same `correlation`.
     ShareStateReply { correlation: u64, reply: ShareStateReply },
-    /// Between the coordinator of a transaction and the leader of a partition.
+    /// A message between a transaction coordinator and a partition leader.
     Transaction(Box<Route>),
-    /// A connection to the sender stands, or its process is gone: told by the network.
+    /// A notification from the network that the connection to the sender is established (`is_up`) or has
+    /// broken.
     Link { is_up: bool },
 }
 
 impl Message {
-    /// The same message once more: between nodes a network may do that, a client's connection does not.
+    /// Returns a copy of the message if the network may duplicate it. That applies to most messages between
+    /// nodes, but never to a client's connection.
     pub(crate) fn duplicate(&self) -> Option<Self> {
         Some(match self {
             Self::Request { .. } | Self::Response { .. } => return None,
@@ -67,23 +71,25 @@ impl Message {
             Self::ReplicaFetchReply { reply, parts } => {
                 Self::ReplicaFetchReply { reply: reply.clone(), parts: parts.clone() }
             }
-            // Whoever claims a state twice is two owners of it, so nobody sends a claim again.
+            // A duplicated request for ownership of share state would act as a second owner, so such requests
+            // are never resent.
             Self::ShareState { .. } | Self::ShareStateReply { .. } | Self::Link { .. } => return None,
         })
     }
 }
 
-/// A request's place: which of the client's connections to the node, and where on it.
+/// The position of a request in a client's traffic to one node: the number of the connection, and the request's
+/// number on that connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Order {
     pub(crate) connection: u32,
     pub(crate) number: u32,
 }
 
-/// A client, and the number of its request.
+/// Identifies a client's request by the client's endpoint and the request's id.
 pub(crate) type Caller = (Place, u64);
 
-/// What clients ask.
+/// A request from a simulated client to a node.
 #[derive(Debug)]
 pub(crate) enum Request {
     Metadata,
@@ -97,7 +103,7 @@ pub(crate) enum Request {
         partition: TopicPartition,
         leader_epoch: Option<LeaderEpoch>,
     },
-    /// Deletes so many thousandths of the committed records.
+    /// Deletes the oldest `permille` thousandths of the partition's committed records.
     DeleteRecords {
         partition: TopicPartition,
         permille: i64,
@@ -112,7 +118,7 @@ pub(crate) enum Request {
     Admin(Box<AdminRequest>),
 }
 
-/// What a consumer asks of a broker.
+/// A simulated consumer's fetch request to a broker.
 #[derive(Debug)]
 pub(crate) struct FetchRequest {
     pub(crate) session: SessionRequest,
@@ -121,7 +127,8 @@ pub(crate) struct FetchRequest {
     pub(crate) appetite: Appetite,
 }
 
-/// How much a fetch waits for, how much it takes, and how long it waits.
+/// The limits of a fetch: the minimum bytes to wait for, the maximum bytes to return, and the maximum wait
+/// time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Appetite {
     pub(crate) bytes_min: i32,
@@ -129,38 +136,42 @@ pub(crate) struct Appetite {
     pub(crate) wait_max: Duration,
 }
 
-/// Which partition a consumer means.
+/// Returns the topic partition that an entry of a consumer's fetch refers to.
 pub(crate) fn partition_of(wanted: &FetchPartition) -> TopicPartition {
     let TopicKey::Id(topic_id) = wanted.topic else { unreachable!("simulated clients name topics by id") };
     TopicPartition { topic_id, partition: wanted.partition }
 }
 
-/// What a member of the share group asks of a broker.
+/// A share group member's request to a broker, which acknowledges records and fetches new ones.
 #[derive(Debug)]
 pub(crate) struct ShareRequest {
-    /// The request's number in the session.
+    /// The share session epoch, which numbers the requests in the session.
     pub(crate) epoch: i32,
-    /// What the member reads there.
+    /// The partitions that the member fetches from this broker.
     pub(crate) partitions: Vec<TopicPartition>,
-    /// What became of records that it had.
+    /// The member's acknowledgements of records that it acquired earlier, by partition.
     pub(crate) acknowledgements: Vec<(TopicPartition, Vec<Acknowledgement>)>,
     pub(crate) records_max: usize,
     pub(crate) appetite: Appetite,
 }
 
-/// Who gives a member records. A cell that lost its claim to the group's state is followed by one that may know less: that
-/// happens if a claim arrives long after another one was made.
+/// Identifies the share partition instance that delivered records to a member, for the oracles.
+///
+/// A cell that loses ownership of the group's state is replaced by a cell that may have older state. That
+/// happens if an ownership request arrives long after a newer one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Giver {
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Of the process, and of the cell there.
+    /// The process's incarnation in the upper 32 bits, and the number of the share cell within that process in
+    /// the lower bits.
     pub(crate) number: u64,
 }
 
-/// What a member gets. In the place of records it is told who gives them.
+/// A broker's response to a share group member, by partition. In place of record data, it identifies the share
+/// partition instance that delivered the records.
 pub(crate) type Shared = ShareAnswers<Option<Giver>>;
 
-/// What operators ask of the active controller.
+/// A request from a simulated operator to the active controller.
 #[derive(Clone, Debug)]
 pub(crate) enum AdminRequest {
     CreateTopics(wire::CreateTopicsRequest),
@@ -169,93 +180,97 @@ pub(crate) enum AdminRequest {
     AlterConfigs(wire::IncrementalAlterConfigsRequest),
     Reassign(wire::AlterPartitionReassignmentsRequest),
     ElectLeaders(wire::ElectLeadersRequest),
-    /// Takes a node's vote in the quorum of the metadata log away (KIP-853).
+    /// Removes a node from the voters of the metadata quorum (KIP-853).
     RemoveVoter(BrokerId),
-    /// Gives it one.
+    /// Adds a node to the voters of the metadata quorum (KIP-853).
     AddVoter(BrokerId),
 }
 
-/// What they are told.
+/// A node's response to a simulated client.
 #[derive(Debug)]
 pub(crate) enum Response {
     Metadata(Arc<MetadataImage>),
     Produce(Result<Produced, ProduceError>),
     Fetch(Result<FetchReply<Vec<StoredBatch>>, ErrorCode>),
     Latest(Result<(Offset, LeaderEpoch), ErrorCode>),
-    /// Records are deleted, or are not.
+    /// The response to `DeleteRecords`. It is sent whether or not the deletion succeeded.
     RecordsDeleted,
     Group(Box<GroupReply>),
     Share(Result<Shared, ErrorCode>),
     Transactional(Box<Result<Told, ErrorCode>>),
     Schemas(Answer),
-    /// The code of the first item.
+    /// The response to an administrative request: the error code of the request's first item.
     Admin(ErrorCode),
 }
 
-/// What a consumer got of a partition.
+/// The result of a consumer's fetch for one partition.
 pub(crate) type Fetched = PartitionRead<Vec<StoredBatch>>;
 
-/// What is planned to happen.
+/// An event that is scheduled in the simulation's event queue.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A message arrives.
+    /// A message arrives at the endpoint `to`.
     Deliver { from: Place, to: Place, message: Message },
-    /// Something inside a node, of one life of it, is due.
+    /// A timer of a node fires. It is ignored unless the node still runs the given process incarnation.
     Node { node: u16, life: u32, due: Due },
-    /// A client looks at its clock.
+    /// A client's timer fires.
     Client { client: u16, alarm: u64 },
-    /// A fault of the run's plan.
+    /// The fault with this index in the run's fault plan is injected. Numbers near `u32::MAX` instead restart a
+    /// node that went down on its own.
     Fault(u32),
-    /// The oracles read the backups in the object store.
+    /// The oracles check the backups in the object store.
     LookAtBackups,
-    /// The mirror, its source and its clients take a turn.
+    /// The mirror, its source cluster and its clients each execute one step.
     Mirror,
 }
 
-/// What may be due in a node.
+/// A timer inside a simulated node: a deadline, or the completion of a delayed operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Due {
-    /// Something of a partition.
+    /// A timer of the cell of one partition.
     Cell(TopicPartition, CellDue),
-    /// A deadline of the quorum machine.
+    /// A deadline of the quorum state machine has expired.
     Quorum,
-    /// A flush of the metadata log that covers what was there when it began.
+    /// A flush of the metadata log has completed. `through` and `truncations` are the log's end offset and
+    /// truncation count when the flush started.
     QuorumFlushed { through: Offset, cuts: u32 },
-    /// A vote is on the device.
+    /// A quorum vote has been synced to disk.
     VoteStored(VoteRecord),
-    /// A deadline of the broker's lifecycle, or of the controller's sessions.
+    /// A deadline of the broker's lifecycle, or of the controller's broker sessions, has expired.
     Broker,
-    /// A registration is on the device.
+    /// The broker epoch of a registration has been synced to disk.
     Remembered(BrokerEpoch),
-    /// A deadline of the fetcher from a leader.
+    /// A deadline of the fetcher that replicates from this leader has expired.
     Fetcher(BrokerId),
-    /// A deadline of a follower's session.
+    /// A deadline of this follower's replication session has expired.
     Session(BrokerId),
-    /// A consumer's fetch that has waited long enough.
+    /// The maximum wait time of the consumer fetch with this id has expired.
     Fetch(u64),
-    /// A deadline of a share group's cell.
+    /// A deadline of the share group's cell for this partition has expired.
     Share(TopicPartition),
-    /// A member's fetch that has waited long enough.
+    /// The maximum wait time of the share fetch with this id has expired.
     ShareFetch(u64),
-    /// The answer of a share group's keeper that has taken too long.
+    /// The request to the share coordinator with this correlation id has timed out.
     ShareAnswer(u64),
-    /// A change of the schema registry whose task has ended.
+    /// The background task that prepares this schema registry change has finished, so the change can be
+    /// proposed.
     SchemaProposal(u64),
-    /// Something that has to do with the object store.
+    /// A timer of the node's tiered storage.
     Tier(TierDue),
 }
 
-/// What may be due in a partition's cell.
+/// A timer of a partition's cell: a deadline, or the completion of a delayed disk operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CellDue {
-    /// A deadline of its machines.
+    /// A deadline of the cell's state machines has expired.
     Deadline,
-    /// A flush that covers what was there when it began.
+    /// A flush of the partition's log has completed. `through` and `truncations` are the log's end offset and
+    /// truncation count when the flush started.
     Flushed { through: Offset, cell_number: u64, truncations: u32 },
-    /// The outcome of an append that took its time.
+    /// A delayed append has completed.
     Appended { cell_number: u64 },
-    /// The end of a coordinator's reading of its log.
+    /// A coordinator has finished reading its log.
     Loaded(Reading),
-    /// The log was read again in the background.
+    /// The background scrubber has reread the log, and detects any damage in it.
     Scrubbed,
 }

@@ -1,4 +1,5 @@
-//! The direct driver: the core machines stepped by one event loop, without a runtime, sockets or real bytes.
+//! The direct driver: one event loop steps the core state machines, without an async runtime, sockets or
+//! encoded messages.
 //!
 //! ```text
 //!  queue ──event──> world ──> node { cells { replica, coordinator, log } } ──effects──> queue, network, disk
@@ -6,20 +7,23 @@
 //!                     └─hooks─> truth (ledger of what is committed) ── violation
 //! ```
 //!
-//! The machines are those of the node; what is simulated is everything around them: time, network, disks, crashes and
-//! clients. A run is a pure function of (scenario, seed, build).
+//! The state machines are the production ones. Everything around them is simulated: time, network, disks,
+//! crashes and clients. A run is a pure function of (scenario, seed, build).
 //!
-//! - `run` is the door, `world` the loop, `env` what all steps share; `shrink` makes a failing plan smaller.
-//! - `node` lives and dies over what its disk keeps (`log_dir`, `meta_disk`).
-//! - `node::process` is the shell around the machines, with `cell` for a partition, `replication` and `following` for all of
-//!   them, `meta` for the metadata log, and `broker` for registrations. `fetching` and `sharing` serve consumers.
-//!   `config` says how they are set.
-//! - `bucket` is the object store of a run that has one, and `node::tiering` what a node does with it.
-//! - `mirror` is the mirror of a run that has one, with its source.
-//! - `clients` produce, consume and operate; `oracles` know what is true and judge each step.
-//! - `faults` is what goes wrong, `budget` how much of it may.
+//! - `run` is the entry point, `world` is the event loop, and `env` is the state that all steps share. `shrink`
+//!   minimises a failing scenario.
+//! - `node` starts, crashes and restarts a process on top of the state that its simulated disk persists
+//!   (`log_dir`, `meta_disk`).
+//! - `node::process` is the shell around the machines. It uses `cell` for one partition, `replication` and
+//!   `following` to replicate all partitions, `meta` for the metadata log, and `broker` for registration.
+//!   `fetching` and `sharing` serve consumers. `config` holds the node's settings.
+//! - `bucket` is the object store of a run with tiered storage, and `node::tiering` is a node's use of that
+//!   store.
+//! - `mirror` is the mirror of a run that has one, together with its source cluster.
+//! - `clients` produce, consume and administer. `oracles` hold the ground truth and check each step.
+//! - `faults` plans the injected faults, and `budget` limits them to what the cluster must survive.
 //!
-//! It is not the other tier, on madsim, which runs whole nodes with their shell and wire protocol: see [`crate`].
+//! The other driver runs full nodes on madsim, with their shell and wire protocol: see [`crate`].
 
 mod bucket;
 mod budget;

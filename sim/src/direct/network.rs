@@ -1,37 +1,40 @@
-//! The simulated network: when a message arrives, if it does, and whether it does so twice.
+//! The simulated network, which decides when each message arrives and whether it is dropped or duplicated.
 //!
-//! Links are one-way. Between nodes, messages overtake each other and come twice; a client's connection keeps its
-//! order, as TCP does.
+//! Each direction of a link is independent. Messages between nodes can be reordered and duplicated, whereas a
+//! client's connection preserves order, as TCP does.
 
 use super::queue::{MICRO, MILLI, Time};
 use crate::shared::rng::Rng;
 
-/// A place that sends and receives: nodes from 0 on, clients behind them.
+/// The address of a node or client on the simulated network. Nodes are numbered from 0, and clients follow
+/// after the last node.
 pub(crate) type Place = u16;
 
-/// How the network of a run behaves while nothing in particular is wrong with it.
+/// The background fault rates of a run's network, which apply in addition to the planned faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NetworkFaults {
-    /// Of a thousand messages between nodes, so many are lost.
+    /// The probability, in permille, that a message between nodes is dropped.
     pub drop_permille: u32,
-    /// So many arrive twice, the second perhaps much later.
+    /// The probability, in permille, that a message between nodes is duplicated. The duplicate may arrive much
+    /// later.
     pub duplicate_permille: u32,
-    /// So many take ten to a thousand times as long.
+    /// The probability, in permille, that a message takes 10 to 1,000 times the normal latency.
     pub tail_permille: u32,
-    /// Of a thousand answers to clients, so many are lost.
+    /// The probability, in permille, that a response to a client is lost.
     pub lost_answer_permille: u32,
 }
 
-/// Nothing is under way for longer: what follows on a client's connection would wait as long.
+/// The maximum latency of a message. It is bounded because all later messages on a client's connection wait for
+/// a delayed message.
 const DELAY_MAX: Time = 3_000 * MILLI;
 
-/// What becomes of a message.
+/// The network's decision about one message: whether and when it arrives.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fate {
-    /// When it arrives.
+    /// The message's arrival time, or `None` if the message is dropped.
     pub(crate) at: Option<Time>,
-    /// When it arrives again.
+    /// The arrival time of a duplicate, or `None` if the message is not duplicated.
     pub(crate) again: Option<Time>,
 }
 
@@ -43,11 +46,12 @@ pub(crate) struct Network {
     faults: NetworkFaults,
     is_healed: bool,
     latency: Time,
-    /// One flag for each ordered pair of nodes.
+    /// For each ordered pair of endpoints, whether that direction of the link is disconnected.
     cut: Vec<bool>,
-    /// One factor for each node: slow links take so many times as long.
+    /// For each node, the factor by which the latency of its links is multiplied.
     slow: Vec<u32>,
-    /// When the last message of a client's connection arrives.
+    /// For each link from or to a client, the arrival time of the latest message. Later messages arrive after
+    /// it, which preserves order.
     last: Vec<Time>,
     pub(crate) sent: u64,
     pub(crate) lost: u64,
@@ -75,7 +79,7 @@ impl Network {
         from as usize * self.places + to as usize
     }
 
-    /// Cuts or mends one direction of a link.
+    /// Disconnects or restores one direction of a link.
     pub(crate) fn set_cut(&mut self, from: Place, to: Place, is_cut: bool) {
         let link = self.link(from, to);
         self.cut[link] = is_cut;
@@ -85,19 +89,19 @@ impl Network {
         self.cut[self.link(from, to)]
     }
 
-    /// Makes everything from and to a node take so many times as long.
+    /// Multiplies the latency of all messages from and to `node` by `factor`.
     pub(crate) fn set_slow(&mut self, node: usize, factor: u32) {
         self.slow[node] = factor;
     }
 
-    /// Ends every fault for good.
+    /// Ends all network faults permanently.
     pub(crate) fn heal(&mut self) {
         self.is_healed = true;
         self.cut.fill(false);
         self.slow.fill(1);
     }
 
-    /// Decides about a message.
+    /// Randomly decides whether and when a message that is sent at `now` arrives, and whether it is duplicated.
     pub(crate) fn fate(&mut self, now: Time, from: Place, to: Place) -> Fate {
         self.sent += 1;
         let link = self.link(from, to);
@@ -135,9 +139,11 @@ impl Network {
         Fate { at: Some(now + delay), again }
     }
 
-    /// A base, an exponential part, and for a few a heavy tail. Unused bits come back.
+    /// Computes a message's latency from the random number `draw`: a base, an exponential part, and
+    /// occasionally a heavy tail. Also returns the unused bits of `draw`.
     fn delay(&mut self, draw: u64, from: Place, to: Place) -> (Time, u64) {
-        // the trailing zeros of a random word are geometric: the integer cousin of an exponential
+        // The number of trailing zeros of a random integer is geometrically distributed, which approximates an
+        // exponential distribution.
         let geometric = u64::from((draw as u16).trailing_zeros());
         let fraction = (draw >> 16) & 0xff;
         let mut delay = self.latency / 2 + self.latency * geometric / 4 + self.latency * fraction / 1024;

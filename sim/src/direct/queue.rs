@@ -1,22 +1,25 @@
-//! What is to happen, in the order of simulated time; what falls on one instant happens in the order it was planned.
+//! The event queue, ordered by simulated time. Events with the same time are processed in the order in which
+//! they were scheduled.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Simulated time in nanoseconds since the run began.
+/// Simulated time in nanoseconds: an instant since the start of the run, or a duration.
 pub(crate) type Time = u64;
 
-/// One microsecond.
+/// One microsecond of simulated time.
 pub(crate) const MICRO: Time = 1_000;
-/// One millisecond.
+/// One millisecond of simulated time.
 pub(crate) const MILLI: Time = 1_000_000;
-/// One second.
+/// One second of simulated time.
 pub(crate) const SECOND: Time = 1_000_000_000;
 
-/// A queue of events. The heap orders small keys; the events lie still in slots.
+/// A priority queue of timed events. The heap holds only small keys, and the events stay in fixed slots so that
+/// they are never moved.
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
-    /// Time, order of planning and slot in one number, which compares without a branch.
+    /// The heap of keys. Each key packs an event's time, insertion number and slot into one integer, which
+    /// compares without branching.
     heap: BinaryHeap<Reverse<u128>>,
     slots: Vec<Option<E>>,
     free: Vec<u32>,
@@ -28,7 +31,7 @@ impl<E> Queue<E> {
         Self { heap: BinaryHeap::new(), slots: Vec::new(), free: Vec::new(), planned: 0 }
     }
 
-    /// Plans an event.
+    /// Schedules `event` for the time `at`.
     pub(crate) fn push(&mut self, at: Time, event: E) {
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -37,19 +40,19 @@ impl<E> Queue<E> {
             }
             None => {
                 self.slots.push(Some(event));
-                u32::try_from(self.slots.len() - 1).expect("a run has fewer events under way than 2^32")
+                u32::try_from(self.slots.len() - 1).expect("a run has fewer pending events than 2^32")
             }
         };
         self.planned = self.planned.checked_add(1).expect("a run has fewer events than 2^32");
         self.heap.push(Reverse(u128::from(at) << 64 | u128::from(self.planned) << 32 | u128::from(slot)));
     }
 
-    /// The next event and its time.
+    /// Removes the earliest event, and returns it with its time.
     pub(crate) fn pop(&mut self) -> Option<(Time, E)> {
         let Reverse(key) = self.heap.pop()?;
         let (at, slot) = ((key >> 64) as Time, key as u32);
         self.free.push(slot);
-        let event = self.slots[slot as usize].take().expect("a planned event lies in its slot");
+        let event = self.slots[slot as usize].take().expect("a scheduled event is in its slot");
         Some((at, event))
     }
 }

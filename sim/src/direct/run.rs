@@ -1,4 +1,5 @@
-//! One run from a scenario to its outcome.
+//! The entry point of the direct driver: builds the simulated cluster for a scenario, runs it, and returns the
+//! result.
 
 use super::bucket::{ARCHIVE, StorePlan};
 use super::clients::Client;
@@ -37,28 +38,30 @@ use serde::Serialize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// The topic that producers write to.
+/// The name of the topic that the workload's producers write to and its consumers read.
 pub(crate) const TOPIC: &str = "orders";
 
-/// A topic of which one copy suffices, where an operator elects replicas that may lack records: its records may be lost.
+/// The name of a topic whose records may be lost: it has `min.insync.replicas=1`, and the operator triggers
+/// unclean elections for it.
 pub(crate) const EXPENDABLE: &str = "expendable";
 
-/// Tells the draws of what was added later from those of everything else, which stay as they were.
+/// Mixed into the seed to give thread preemptions a separate random stream, so that they do not change the
+/// other random choices of a seed.
 const PREEMPTION: u64 = 0x5052_4545_4d50_0000;
-/// Keeps the draws of the slow payers apart from all others.
+/// Mixed into the seed to give the slow transactional clients (payers) a separate random stream.
 const DAWDLERS: u64 = 0x4441_5744_4c45_5253;
-/// The same for where the share group begins.
+/// Mixed into the seed to give the choice of the share group's offset reset policy a separate random stream.
 const SHARE_BEGINS: u64 = 0x5348_4152_4500_0000;
 
-/// How many more clients a run with an object store has.
+/// The number of additional clients in a run with an object store.
 const STORE_CLIENTS: usize = 2;
 
-/// How a run is watched.
+/// Options that control how a run is checked and recorded.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Whether the oracles look.
+    /// Whether the oracles check the run.
     pub is_checking: bool,
-    /// Whether the run's story is kept.
+    /// Whether the run's key events are recorded as text.
     pub is_recording: bool,
 }
 
@@ -68,60 +71,60 @@ impl Default for Options {
     }
 }
 
-/// What a run came to.
+/// The classification of a run's result: success, or the kind of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// Nothing is wrong.
+    /// No oracle reported a violation, and no assertion failed.
     Ok,
-    /// An oracle of safety complained.
+    /// An oracle reported a safety violation.
     Safety,
-    /// After all faults had ended something did not come right.
+    /// The cluster or a client did not recover after all faults had ended.
     Liveness,
-    /// A machine's assertion failed.
+    /// An assertion in a state machine failed.
     Crash,
 }
 
-/// The outcome of a run.
+/// The result of one simulation run.
 #[derive(Clone, Debug)]
 pub struct RunResult {
-    /// The seed it ran with.
+    /// The seed of the run.
     pub seed: u64,
-    /// The hash of all its events (O42).
+    /// The hash of all events of the run, with which oracle O42 checks determinism.
     pub trace_hash: u64,
-    /// What it came to.
+    /// Whether the run succeeded, or how it failed.
     pub verdict: Verdict,
-    /// What is wrong, if something is.
+    /// The violation or failed assertion that ended the run, or `None` if the run succeeded.
     pub violation: Option<Violation>,
-    /// What happened how often.
+    /// The counters of the run's activity.
     pub totals: Totals,
-    /// Simulated nanoseconds.
+    /// The simulated duration of the run, in nanoseconds.
     pub simulated_ns: u64,
-    /// Its story, if it was recorded.
+    /// The run's key events, one line each. Empty unless the run was recorded.
     pub story: Vec<String>,
-    /// The plan of faults, as a scenario would say it.
+    /// The run's scenario with all generated faults written out, so that it can be saved or shrunk.
     pub scenario: Scenario,
-    /// How often each guard held and did not: by name. Empty unless built with switches.
+    /// How often each guard accepted and rejected. Empty unless the build has guard switches.
     pub guards: Vec<GuardCount>,
 }
 
-/// How often a guard was asked.
+/// The number of times that one guard accepted and rejected during a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct GuardCount {
     pub name: &'static str,
-    /// Times that its condition held.
+    /// The number of times that the guard's condition was true.
     pub accepts: u64,
-    /// Times that it did not.
+    /// The number of times that the guard's condition was false.
     pub rejects: u64,
 }
 
-/// Whether this build can remove guards and counts them.
+/// Whether this build can disable guards and count their evaluations.
 pub const HAS_SWITCHES: bool = cfg!(sim);
 
-/// Runs a scenario.
+/// Runs a scenario to its end, or until the first violation.
 ///
 /// # Errors
-/// If it asks for a guard to be removed and this build cannot.
+/// Fails if the scenario removes a guard that does not exist, or that this build cannot disable.
 pub fn run(scenario: &Scenario, options: Options) -> Result<RunResult, ScenarioError> {
     begin_guards(scenario)?;
     let mut rng = Rng::new(scenario.seed);
@@ -129,7 +132,8 @@ pub fn run(scenario: &Scenario, options: Options) -> Result<RunResult, ScenarioE
     let ended = catch_unwind(AssertUnwindSafe(|| {
         world.begin();
         let faults_end = scenario.seconds * SECOND;
-        // Only oracles can tell when all is well again. Without them the run would idle up to its limit, and seem faster than it is.
+        // Only the oracles can detect that the cluster has recovered. Without them the run would idle until its
+        // time limit, which would inflate the measured simulation speed.
         if world.run(faults_end) && options.is_checking {
             world.heal();
             liveness::run(&mut world, faults_end);
@@ -206,7 +210,8 @@ const fn count_guards() -> Vec<GuardCount> {
     Vec::new()
 }
 
-/// Draws everything that the scenario leaves open and puts the world together.
+/// Makes all random choices that the scenario leaves open, and assembles the nodes, clients and fault plan of
+/// the run.
 fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     let workload = scenario.clients();
     let mut store = StorePlan::of(scenario);
@@ -263,7 +268,7 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
         add_clients_of_store(&mut clients, scenario, &mut store.rng);
         env.bucket = Some(store.into_bucket(scenario.profile));
     }
-    assert_eq!(clients.len(), client_count, "every client has a place");
+    assert_eq!(clients.len(), client_count, "every client has an endpoint");
     let mut world = World::new(env, nodes, clients, plan);
     if scenario.has_mirror {
         world.mirror = Some(Mirroring::new(scenario.seed, scenario.nodes, scenario.seconds * SECOND));
@@ -271,7 +276,8 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     world
 }
 
-/// Adds an operator for the tiered topics, and a producer for the one that only a run with a store has.
+/// Adds the clients of a run with an object store: an operator for the tiered topics, and a producer for the
+/// archive topic.
 fn add_clients_of_store(clients: &mut Vec<Client>, scenario: &Scenario, rng: &mut Rng) {
     let nodes = scenario.nodes;
     let place = Place::try_from(nodes + clients.len()).expect("a run has few clients");
@@ -301,7 +307,8 @@ fn clients(
     let factor = scenario.replication_factor;
     let has_store = store.is_some();
     let reshape = store.as_mut().map_or_else(|| scenario.reshape.clone(), |store| store.reshape(scenario));
-    // Most topics of a run with a store are tiered from the beginning. The archivist may turn the others on.
+    // In a run with a store, most topics are tiered from the start. The tiering operator may enable tiering for
+    // the others later.
     let mut tiering = || {
         let Some(store) = &mut store else { return Vec::new() };
         if store.rng.happens(800) { tiering_on(&mut store.rng) } else { Vec::new() }

@@ -1,23 +1,25 @@
-//! Makes a failing scenario smaller: fewer faults, fewer clients, less time, as long as the same oracle complains.
+//! Shrinks a failing scenario to fewer faults, fewer clients and a shorter duration, as long as the same oracle
+//! still reports a violation.
 
 use super::network::NetworkFaults;
 use super::run::{Options, RunResult, run};
 use crate::shared::scenario::{Scenario, ScenarioError, Workload};
 use crate::shared::tier::StoreFaults;
 
-/// What shrinking came to.
+/// The result of shrinking a failing scenario.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The smallest scenario found that still fails.
     pub scenario: Scenario,
-    /// How many runs it took.
+    /// The number of runs that shrinking used.
     pub runs: usize,
 }
 
-/// Shrinks the scenario of a failed run; at most `runs_max` runs are spent. `progress` hears of each success.
+/// Shrinks the scenario of a failed run, using at most `runs_max` runs. After each round of reductions, calls
+/// `progress` with the smallest scenario so far and the number of runs used.
 ///
 /// # Errors
-/// If the scenario cannot be run by this build.
+/// Fails if this build cannot run the scenario.
 pub fn shrink(
     failed: &RunResult,
     runs_max: usize,
@@ -59,7 +61,8 @@ impl Shrinker {
         self.runs >= self.runs_max || self.error.is_some()
     }
 
-    /// Takes a candidate over if the same oracle complains of it.
+    /// Runs `candidate`, and adopts it as the smallest scenario if the same oracle reports a violation. Returns
+    /// whether it was adopted.
     fn try_out(&mut self, candidate: Scenario) -> bool {
         if self.is_spent() || candidate == self.best {
             return false;
@@ -80,7 +83,7 @@ impl Shrinker {
         }
     }
 
-    /// Ends the faults earlier.
+    /// Shortens the scenario's fault phase as far as possible, dropping the faults that fall after its end.
     fn shorten(&mut self) {
         let mut step = self.best.seconds / 2;
         while step > 0 {
@@ -95,7 +98,8 @@ impl Shrinker {
         }
     }
 
-    /// Delta debugging: takes out halves, quarters, and so on, down to single faults.
+    /// Removes faults by delta debugging: tries to drop halves of the list, then quarters, and so on down to
+    /// single faults.
     fn drop_faults(&mut self) {
         let mut size = self.best.faults.as_ref().map_or(0, Vec::len).div_ceil(2);
         while size > 0 && !self.is_spent() {
@@ -112,7 +116,7 @@ impl Shrinker {
         }
     }
 
-    /// Takes out what the network does all the time, one kind after the other.
+    /// Tries to set each of the network's background fault rates to zero, one at a time.
     fn calm_network(&mut self) {
         type Field = fn(&mut NetworkFaults) -> &mut u32;
         let fields: [Field; 4] = [
@@ -128,13 +132,14 @@ impl Shrinker {
         }
     }
 
-    /// Takes out the faults of single requests to the object store.
+    /// Tries to disable the random faults of individual object store requests.
     fn calm_store(&mut self) {
         let store = self.best.store.map(|_| StoreFaults::default());
         self.try_out(Scenario { store, ..self.best.clone() });
     }
 
-    /// Takes out clients, one kind after the other.
+    /// Tries to reduce the workload, one kind at a time: topic churn, groups, consumers, producers and
+    /// partitions.
     fn send_clients_home(&mut self) {
         type Change = fn(&mut Scenario);
         let changes: [Change; 6] = [

@@ -1,9 +1,10 @@
-//! What happened in a run: hashed whole (O42), and told in words when a run is replayed for its report.
+//! The trace of a run: a hash of all events (O42), and the key events as text when the run is replayed for a
+//! report.
 
 use super::queue::{SECOND, Time};
 use std::fmt::{Display, Write};
 
-/// The hash of a run's events and, while it is recorded, its story.
+/// The hash of a run's events and, if recording is enabled, its key events as lines of text.
 #[derive(Debug)]
 pub(crate) struct Trace {
     hash: u64,
@@ -11,7 +12,8 @@ pub(crate) struct Trace {
     lines: Vec<String>,
 }
 
-/// How many lines of a story are kept: its end is what matters.
+/// The number of most recent key events that the trace always retains. Older ones may be dropped, because the
+/// end of a run matters most.
 const LINES_MAX: usize = 20_000;
 
 impl Trace {
@@ -19,7 +21,7 @@ impl Trace {
         Self { hash: 0xcbf2_9ce4_8422_2325, is_recording, lines: Vec::new() }
     }
 
-    /// Takes an event into the hash.
+    /// Mixes an event, encoded as two integers, into the trace hash.
     pub(crate) fn mix(&mut self, words: [u64; 2]) {
         for word in words {
             let mixed = (self.hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -27,7 +29,8 @@ impl Trace {
         }
     }
 
-    /// Tells something that a reader of the story wants to know. Costs nothing unless a story is recorded.
+    /// Records a line of text about an event that may help to explain a violation. Does nothing unless
+    /// recording is enabled.
     pub(crate) fn tell(&mut self, now: Time, who: impl Display, what: impl Display) {
         if !self.is_recording {
             return;
@@ -37,11 +40,11 @@ impl Trace {
         }
         let mut line = String::new();
         let (seconds, rest) = (now / SECOND, now % SECOND / 1000);
-        write!(line, "{seconds:>4}.{rest:06}  {who:<9} {what}").expect("a string takes what is written");
+        write!(line, "{seconds:>4}.{rest:06}  {who:<9} {what}").expect("writing to a string cannot fail");
         self.lines.push(line);
     }
 
-    /// Whether a story is recorded.
+    /// Whether key events are being recorded.
     pub(crate) const fn is_recording(&self) -> bool {
         self.is_recording
     }

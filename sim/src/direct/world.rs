@@ -1,4 +1,5 @@
-//! The one loop of a run: takes the next event, lets one machine's shell do its step, then lets the oracles look.
+//! The event loop of a run. It pops the next event, lets one node or client handle it, and then runs the
+//! oracles on what that step recorded.
 
 use super::clients::Client;
 use super::env::{DiskMood, Env, Hook};
@@ -16,22 +17,23 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::VoterSet;
 use highwater_tier::names::TOPICS;
 
-/// Numbers of faults from here downwards are the restarts of nodes that died of themselves.
+/// Fault number `RESTART_FAULT_BASE - n` is not in the fault plan: it restarts the node with index `n` after
+/// the node crashed or shut down on its own.
 const RESTARTS: u32 = u32::MAX;
 
-/// How often the oracles read the backups in the object store.
+/// The interval at which the oracles check the backups in the object store.
 const BACKUPS_LOOK: Time = 3300 * MILLI;
 
-/// Everything of a run.
+/// The complete state of a simulation run: the environment, nodes, clients and fault plan.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) env: Env,
     pub(crate) nodes: Vec<Node>,
     pub(crate) clients: Vec<Client>,
     pub(crate) plan: FaultPlan,
-    /// The mirror, if the run has one.
+    /// The simulated mirror, or `None` if the run has no mirror.
     pub(crate) mirror: Option<Mirroring>,
-    /// Events that wait for paused nodes and clients, by place.
+    /// For each endpoint, the events that are deferred until that paused node or client resumes.
     waiting: Vec<Vec<Event>>,
     paused_clients: Vec<bool>,
     is_healed: bool,
@@ -45,7 +47,7 @@ impl World {
         Self { env, nodes, clients, plan, mirror: None, waiting, paused_clients, is_healed: false }
     }
 
-    /// Starts every node, every client, and the plan of faults.
+    /// Starts all nodes, and schedules the clients' first timers and all planned faults.
     pub(crate) fn begin(&mut self) {
         for node in &mut self.nodes {
             node.start(&mut self.env);
@@ -66,7 +68,8 @@ impl World {
         }
     }
 
-    /// Runs until the clock says `until`, or an oracle complains. Whether the run may go on.
+    /// Processes events up to the time `until`. Returns `true` if that time was reached, and `false` if an
+    /// oracle reported a violation or the queue became empty.
     pub(crate) fn run(&mut self, until: Time) -> bool {
         while self.env.truth.violation().is_none() {
             let Some((at, event)) = self.env.queue.pop() else { break };
@@ -141,11 +144,12 @@ impl World {
         match message {
             Message::Response { id, body } => client.answered(&mut self.env, id, body),
             Message::Link { .. } => client.reset(&mut self.env, from),
-            _ => unreachable!("nodes tell clients nothing else"),
+            _ => unreachable!("nodes send no other messages to clients"),
         }
     }
 
-    /// Resumes whoever was paused: all that waited happens now, in order.
+    /// Resumes a paused node or client, and reschedules its deferred events for the current time, in their
+    /// original order.
     pub(crate) fn resume(&mut self, place: usize) {
         match self.nodes.get_mut(place) {
             Some(node) if node.standing == Standing::Paused => node.standing = Standing::Up,
@@ -167,7 +171,7 @@ impl World {
         self.nodes[node].end(&mut self.env, loses_power);
         self.waiting[node].clear();
         if !loses_power {
-            // the machine still answers: connections are reset, new ones are refused
+            // The machine is still up, so it resets existing connections and refuses new ones.
             self.tell_links(node, false);
         }
     }
@@ -180,7 +184,8 @@ impl World {
         }
     }
 
-    /// Every other node learns of a node's process by its connections.
+    /// Notifies all reachable nodes that the connection to `node` is up or down. Clients are notified only when
+    /// it goes down.
     fn tell_links(&mut self, node: usize, is_up: bool) {
         for other in 0..self.nodes.len() as Place {
             let is_cut = self.env.network.is_cut(node as Place, other)
@@ -307,8 +312,9 @@ impl World {
         }
     }
 
-    /// The last member of the share group stays, to finish the work. The clients of `migrants` and `transactions` draw their own
-    /// deaths, because both tiers run them.
+    /// Kills a client permanently, if its kind allows that. The last member of the share group survives, to
+    /// finish the remaining records. The shared group-member and transaction workloads simulate their own
+    /// client deaths, because both drivers run them.
     fn kill_client(&mut self, client: usize) {
         let sharers = self.clients.iter().filter(|client| matches!(client, Client::Sharer(_))).count();
         let Some(client) = self.clients.get_mut(client) else { return };
@@ -328,7 +334,8 @@ impl World {
         }
     }
 
-    /// Ends every fault: all nodes run, all links carry, all disks are well.
+    /// Ends all faults: starts and resumes every node, restores all links, clocks and disks, and lets the
+    /// clients wind down.
     pub(crate) fn heal(&mut self) {
         self.env.trace.tell(self.env.now, "run", "all faults end");
         self.is_healed = true;
@@ -343,7 +350,7 @@ impl World {
         }
         for node in 0..self.nodes.len() {
             if self.nodes[node].has_failed_log() {
-                // its operator has seen to the disk
+                // The operator repairs the disk and restarts the node.
                 self.end_node(node, false);
             }
             self.start_node(node);
@@ -356,7 +363,8 @@ impl World {
         }
     }
 
-    /// Lets the oracles look at what the step has shown.
+    /// Handles the hooks that the last step recorded: runs the matching oracles, and takes down nodes that
+    /// crashed or stopped.
     fn look(&mut self) {
         let mut hooks = std::mem::take(&mut self.env.hooks);
         for hook in hooks.drain(..) {
@@ -371,9 +379,9 @@ impl World {
                     self.env.trace.tell(
                         self.env.now,
                         format_args!("node {}", node + 1),
-                        "has stopped in good order",
+                        "has shut down cleanly",
                     );
-                    // an orderly stop flushes everything, so it matters not whether the power stays
+                    // A clean shutdown flushes everything, so a power loss would make no difference.
                     self.end_node(node, false);
                     let back = self.env.now + 500 * MILLI;
                     self.env.queue.push(back, Event::Fault(RESTARTS - node as u32));
@@ -381,7 +389,7 @@ impl World {
                 Hook::ControllerChanged { node } => {
                     let is_active = self.nodes[node].meta().is_some_and(|meta| meta.quorum().is_active());
                     let what =
-                        if is_active { "is the active controller" } else { "is no controller any more" };
+                        if is_active { "is the active controller" } else { "is no longer the active controller" };
                     self.env.trace.tell(self.env.now, format_args!("node {}", node + 1), what);
                 }
                 Hook::MetadataCommitted { node, through, is_first } => {
@@ -407,7 +415,7 @@ impl World {
                 }
             }
         }
-        // oracles cause nothing, so nothing was added meanwhile
+        // Oracles have no side effects, so the loop added no hooks and the buffer can be reused.
         self.env.hooks = hooks;
     }
 
@@ -433,8 +441,8 @@ impl World {
         }
     }
 
-    /// O39: what a replica of the metadata log takes as committed is what all do, and a majority's disks have it. Then
-    /// the newest image becomes the controller's word for everybody.
+    /// Checks O39: all replicas of the metadata log agree on the committed records, and a majority of the
+    /// voters have flushed them. Then adopts the node's metadata image as the ground truth, if it is newer.
     fn look_at_metadata(&mut self, node: usize, through: Offset, is_first: bool) {
         let broker = super::node::here::broker_of(node);
         let Some(meta) = self.nodes[node].meta() else { return };
@@ -443,8 +451,8 @@ impl World {
                 let disk = self.nodes.get(node_of(id)).map(Node::meta_disk);
                 disk.is_some_and(|disk| disk.directory_id() == directory && disk.log().flushed() >= through)
             };
-            // a set of voters counts from its append on, for what lies before it, too; one that the same step has
-            // appended behind the commit does not count yet
+            // A voter set takes effect when it is appended, also for earlier records. But a set that this same
+            // step appended after the commit does not apply yet.
             let sets = [meta.quorum().voters_at(through), meta.quorum().voters()];
             let holding =
                 |set: &VoterSet| set.iter().filter(|(id, voter)| holds(*id, voter.directory_id)).count();
@@ -469,7 +477,8 @@ impl World {
         }
     }
 
-    /// O9, O38: what the controller has committed makes sense; O10: leaders count everyone who may be elected.
+    /// Checks the partition states that changed in `image`: each committed state is consistent (O9, O38), and
+    /// each leader counts every replica that may be elected (O10).
     fn look_at_states(&mut self, image: &MetadataImage) {
         if !self.env.truth.is_checking {
             return;
@@ -519,7 +528,8 @@ impl World {
         self.look_at_candidates(partition, to);
     }
 
-    /// O7: whoever the controller may elect holds all that is committed.
+    /// Checks O7: every replica that the controller may elect, from the ISR or the ELR, holds all committed
+    /// records.
     fn look_at_candidates(&mut self, partition: TopicPartition, to: Offset) {
         let Some(known) = self.env.truth.partition(partition) else { return };
         let Some(state) = known.state.as_ref().filter(|_| !known.is_excused) else { return };
@@ -534,23 +544,25 @@ impl World {
         self.env.truth.judge("O7", verdict);
     }
 
-    /// The log of a broker that runs under the registration that the controller knows.
+    /// Returns the broker's log of `partition`, or `None` unless the broker is running under the registration
+    /// that the controller has recorded.
     fn candidate_log(&self, broker: BrokerId, partition: TopicPartition) -> Option<&SimLog<StampedBatch>> {
         let node = self.nodes.get(node_of(broker))?;
         let is_counted = node.standing != Standing::Down && node.is_registered(&self.env.truth.image);
         node.cell(partition).filter(|_| is_counted).map(|cell| cell.log())
     }
 
-    /// O14: when acks=all is answered, enough disks hold the records.
+    /// Checks O14: when an acks=all request is acknowledged, enough replicas hold the records before `end`.
     fn look_at_ack(&mut self, partition: TopicPartition, end: Offset) {
-        // The scenario says how many. What the replica has made of its settings may be wrong.
+        // Take the required number from the scenario, because the replica may have misread its settings.
         let copies_min = self.plan.min_isr;
         let Some(known) = self.env.truth.partition(partition).filter(|known| !known.is_excused) else {
             return;
         };
         let replicas = known.state.as_ref().map_or(1, |state| state.replicas.len());
         let copies = self.nodes.iter().filter(|node| {
-            // it had them when it said so; a power cut within the budget may have taken them since
+            // The node had the records when it reported them. A power loss within the fault budget may have
+            // destroyed them since.
             if self.is_weak(node.index, node.losses.lost_power_at) {
                 return true;
             }
@@ -559,7 +571,7 @@ impl World {
         let copies = copies.count();
         if copies < copies_min.min(replicas) {
             let what = format!(
-                "{}: acks=all is answered up to {end} with {copies} copies where {copies_min} are asked for",
+                "{}: acks=all is acknowledged up to {end} with {copies} copies where {copies_min} are required",
                 known.name
             );
             self.env.truth.complain("O14", what);

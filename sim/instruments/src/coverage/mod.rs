@@ -1,4 +1,5 @@
-//! What no seed reaches: builds the simulators with LLVM's source-based coverage, runs a sweep, and lists what it missed.
+//! The `coverage` command: builds the simulators with LLVM's source-based coverage, runs a seed sweep, and
+//! lists the code that no seed reached.
 //!
 //! The libraries are built without `cfg(test)`, so their tests are neither run nor counted.
 
@@ -13,7 +14,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The code that is measured.
+/// The source directories whose coverage is measured, relative to the workspace root.
 const SOURCES: [&str; 3] = ["core/src", crate::TIER_SOURCES, "node/broker/src"];
 
 #[derive(Debug, Args)]
@@ -23,7 +24,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
-    // Before the build, which takes minutes.
+    // Look for the tools first, because the build takes minutes.
     let llvm_profdata = llvm_tool("llvm-profdata")?;
     let llvm_cov = llvm_tool("llvm-cov")?;
 
@@ -62,14 +63,14 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
     Err(Error::Failed { program: "a part of the sweep".to_owned(), output: failed.join("\n") })
 }
 
-/// Runs the jobs, and returns the names of those that failed.
+/// Runs the jobs of the seed sweep one at a time, and returns the names of the jobs that failed.
 fn run_sweep(jobs: &[Job], work: &Path) -> Result<Vec<String>> {
     let mut failed = Vec::new();
     for (done, job) in jobs.iter().enumerate() {
         if done % 20 == 0 {
             eprintln!("run {} of {}: {}", done + 1, jobs.len(), job.name);
         }
-        // With %m, all processes of one executable add their counters to one file.
+        // With `%m` in the file name, all processes of one executable merge their counters into one file.
         let output = job.command().env("LLVM_PROFILE_FILE", work.join("%m.profraw")).output();
         if !output.at(&job.program)?.status.success() {
             failed.push(job.name.clone());
@@ -78,7 +79,8 @@ fn run_sweep(jobs: &[Job], work: &Path) -> Result<Vec<String>> {
     Ok(failed)
 }
 
-/// Finds a tool of the LLVM version that rustc uses: the format of profiles changes with it.
+/// Finds an LLVM tool with the same major version as rustc's LLVM, because the profile format changes between
+/// versions.
 fn llvm_tool(tool: &'static str) -> Result<PathBuf> {
     let about = output_of(Command::new("rustc").arg("-vV"))?;
     let version = about.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());

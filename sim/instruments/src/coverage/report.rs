@@ -1,4 +1,4 @@
-//! Turns the exports of `llvm-cov` into the list of what was not reached, and a table by module.
+//! Turns the exports of `llvm-cov` into a list of unreached code and a coverage table by module.
 
 use crate::error::{At, Error, Result};
 use crate::{DECIDING_MODULES, TIER_SOURCES};
@@ -6,16 +6,16 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What a sweep reached of one file.
+/// The line and branch coverage of one source file after a seed sweep.
 #[derive(Debug, Default)]
 pub(super) struct File {
-    /// Whether each line with code was run, by its number.
+    /// For each line that contains code, keyed by line number, whether the line was executed.
     lines: BTreeMap<usize, bool>,
-    /// Line and column of each branch that was not taken, although its line was run.
+    /// The line and column of untaken branches on lines that were executed. Holds at most one branch per line.
     branches: Vec<(usize, usize)>,
 }
 
-/// By path, from the root of the workspace.
+/// The coverage of each source file, keyed by its path relative to the workspace root.
 pub(super) type Files = BTreeMap<String, File>;
 
 #[derive(Deserialize)]
@@ -31,11 +31,12 @@ struct ExportData {
 #[derive(Deserialize)]
 struct ExportFile {
     filename: String,
-    /// Line, column and count; whether it has a count, begins a region, and is a gap.
+    /// The coverage segments of the file, each as `(line, column, count, has_count, starts_region, is_gap)`.
     segments: Vec<(usize, usize, u64, bool, bool, bool)>,
 }
 
-/// Takes the lines from the export in lcov's format, and the branches from that in JSON.
+/// Parses the exports of `llvm-cov`: line coverage comes from the lcov export, and untaken branches from the
+/// JSON export.
 pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<Files> {
     let relative =
         |path: &str| Path::new(path).strip_prefix(root).unwrap_or(Path::new(path)).display().to_string();
@@ -65,7 +66,7 @@ pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<Files> {
 }
 
 impl File {
-    /// First and last number of each run of lines that were not reached.
+    /// Returns the first and last line number of each range of consecutive code lines that were never executed.
     fn unreached(&self) -> Vec<(usize, usize)> {
         let mut runs: Vec<(usize, usize)> = Vec::new();
         let mut is_in_run = false;
@@ -80,7 +81,7 @@ impl File {
         runs
     }
 
-    /// One line for each run of unreached lines and each untaken branch, in the order of the source.
+    /// Formats one report line for each range of unreached lines and each untaken branch, in source order.
     fn list(&self, path: &str, source: &str) -> String {
         let source: Vec<&str> = source.lines().collect();
         let text = |line: usize| source.get(line - 1).copied().unwrap_or_default();
@@ -98,14 +99,15 @@ impl File {
     }
 }
 
-/// The folder or file right below `src/` to which a file belongs.
+/// Returns the module of a source file: the prefix of `path` up to the directory or file stem directly below
+/// `src/`.
 fn module(path: &str) -> &str {
     let name_begins = path.find("src/").map_or(0, |at| at + "src/".len());
     let name_length = path[name_begins..].find(['/', '.']).unwrap_or(path.len() - name_begins);
     &path[..name_begins + name_length]
 }
 
-/// All that was not reached, under a heading for each module.
+/// Formats all unreached lines and untaken branches, under a heading for each module.
 pub(super) fn list(root: &Path, files: &Files) -> Result<String> {
     let mut list = String::new();
     let mut heading = "";
@@ -141,7 +143,8 @@ impl Sum {
     }
 }
 
-/// The figures of each module, and of the deciding modules together.
+/// Formats the coverage table: one row per module, and a combined row for the modules that contain decision
+/// logic (`DECIDING_MODULES` and the tier crate).
 pub(super) fn table(files: &Files) -> String {
     let mut modules: BTreeMap<&str, Sum> = BTreeMap::new();
     let mut deciding = Sum::default();

@@ -1,23 +1,26 @@
-//! This program as cargo's `RUSTC_WRAPPER`: it adds coverage counters to some crates, and leaves the others as they are.
+//! Lets this program act as cargo's `RUSTC_WRAPPER`, which adds coverage counters to selected crates and leaves
+//! the others unchanged.
 //!
-//! `RUSTFLAGS` would build every dependency again, and count in each of them.
+//! Using `RUSTFLAGS` instead would rebuild and instrument every dependency.
 
 use crate::sweep::PACKAGES;
 use std::process::{Command, ExitCode};
 
-/// Set for the build, so that this program knows its role.
+/// The environment variable that the coverage build sets, so that this program knows that cargo started it as
+/// the rustc wrapper.
 pub(super) const VARIABLE: &str = "HIGHWATER_COVERAGE_BUILD";
 
 pub(crate) fn is_called_by_cargo() -> bool {
     std::env::var_os(VARIABLE).is_some()
 }
 
-/// Runs the compiler that the arguments name.
+/// Runs the rustc command that cargo passed as arguments, adding coverage instrumentation for the measured
+/// packages.
 pub(crate) fn run_rustc() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let mut rustc = Command::new(arguments.next().expect("cargo names the compiler first"));
     rustc.args(arguments);
-    // A function of the core counts only if the crate that compiles it has counters, too.
+    // A function from the core is counted only if the crate that generates its code is instrumented too.
     if std::env::var("CARGO_PKG_NAME").is_ok_and(|package| PACKAGES.contains(&package.as_str())) {
         rustc.arg("-Cinstrument-coverage");
     }

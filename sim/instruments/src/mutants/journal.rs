@@ -1,4 +1,5 @@
-//! Runs jobs with and without a mutant, and writes each result down, so that an interrupted command continues where it was.
+//! Runs jobs with and without a mutant, and appends each result to a journal file, so that an interrupted
+//! command can resume.
 
 use crate::error::{At, Result};
 use crate::sweep::Job;
@@ -11,28 +12,29 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// How long a job may take without a mutant.
+/// The timeout of a job that runs with no mutant active.
 const UNMUTATED_TIME_MAX: Duration = Duration::from_secs(600);
-/// With a mutant, a job may take so many times as long as without, and [`TIME_MARGIN`] more.
+/// With a mutant active, a job's timeout is this multiple of its unmutated run time, plus [`TIME_MARGIN`].
 const SLOWDOWN_MAX: u32 = 5;
 const TIME_MARGIN: Duration = Duration::from_secs(30);
-/// A mutant may allocate in an endless loop.
+/// The memory limit of a job, in KiB. It stops a mutant that allocates in an endless loop.
 const MEMORY_KIB_MAX: u64 = 4 << 20;
 
-/// What one run of a job came to.
+/// The result of running a job (a simulator seed or a test) once.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Outcome {
     pub(super) has_passed: bool,
     pub(super) is_timed_out: bool,
     pub(super) time: Duration,
-    /// By mutant, the logarithm of how often its code would have had another outcome. Only of a run without a mutant.
+    /// For each mutant number, how often the mutant would have changed the code's behaviour, as
+    /// `1 + log2(count)` summed over the job's processes. Filled only for a run with no mutant active.
     pub(super) differences: BTreeMap<usize, u32>,
 }
 
-/// The name of a job, and the mutant that was on.
+/// Identifies a run in the journal: the job's name, and the number of the active mutant, if any.
 type Key = (String, Option<usize>);
 
-/// The results for one tree with one set of mutants.
+/// A file-backed cache of job results for one source tree with one set of mutants.
 #[derive(Debug)]
 pub(super) struct Journal {
     path: PathBuf,
@@ -42,14 +44,15 @@ pub(super) struct Journal {
 impl Journal {
     pub(super) fn open(path: &Path) -> Result<Self> {
         let mut file = OpenOptions::new().create(true).append(true).open(path).at(path)?;
-        // An interruption may have torn the last line. Its job runs again, and the next entry begins a new line.
+        // An interruption may have left a partial last line. Its job runs again, and the next entry starts on a
+        // new line.
         let text = fs::read_to_string(path).at(path)?;
         let known = text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
         file.write_all(b"\n").at(path)?;
         Ok(Self { path: path.to_owned(), state: Mutex::new((file, known)) })
     }
 
-    /// Runs a job without a mutant, and records which mutants would have made a difference.
+    /// Runs a job with no mutant active, and records which mutants would have changed its behaviour.
     pub(super) fn record(&self, job: &Job) -> Result<Outcome> {
         self.once((job.name.clone(), None), || {
             let log = self.path.with_extension(format!("{:x}", super::sites::hash(job.name.bytes())));
@@ -63,7 +66,8 @@ impl Journal {
         })
     }
 
-    /// Runs a job with a mutant. It fails only if it does so twice: tests of real processes can fail by chance.
+    /// Runs a job with `mutant` active. A failure other than a timeout counts only if a second run fails too,
+    /// because tests with real processes can be flaky.
     pub(super) fn try_mutant(&self, job: &Job, unmutated: &Outcome, mutant: usize) -> Result<Outcome> {
         self.once((job.name.clone(), Some(mutant)), || {
             let mut command = limited(job, unmutated.time * SLOWDOWN_MAX + TIME_MARGIN);
@@ -87,14 +91,15 @@ impl Journal {
     }
 }
 
-/// The job under `timeout`, which also ends the processes that it has started, even if this program is interrupted.
+/// Returns the command that runs `job` with a memory limit and under `timeout`. `timeout` also kills the job's
+/// child processes, even if this program is interrupted.
 fn limited(job: &Job, time_max: Duration) -> Command {
     let script =
         format!("ulimit -c 0; ulimit -d {MEMORY_KIB_MAX}; exec timeout -k 5 {} \"$@\"", time_max.as_secs());
     let mut command = Command::new("sh");
     command.args(["-c", &script, "sh"]).arg(&job.program).args(&job.arguments);
     command.current_dir(&job.directory).envs(job.variables.iter().cloned());
-    // Property tests draw the same cases with and without a mutant, and spend no time on a small one.
+    // Property tests generate the same cases with and without a mutant, and spend no time on shrinking.
     command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");
     command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

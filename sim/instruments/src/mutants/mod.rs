@@ -1,11 +1,13 @@
-//! Mistakes that nobody chose: plants a random sample of mutants in a copy of the tree, and prints those that survive.
+//! The `mutants` command (mutation testing): inserts a random sample of mutants into a copy of the source tree,
+//! and prints the mutants that no seed or test detects.
 //!
-//! All mutants are in one build, each behind a switch (`switch.rs`). Seeds and tests first run without any, and record
-//! which mutants would have made a difference. A mutant then runs only there, until something fails.
+//! All mutants are compiled into one build, each guarded by a runtime switch (`switch.rs`). Seeds and tests
+//! first run with no mutant active, and record which mutants would have changed their behaviour. Each mutant
+//! then runs only with those seeds and tests, until one of them fails.
 
 mod journal;
 mod sites;
-// The copy of the tree uses it. Here it is compiled only to be checked.
+// Only the mutated copy of the tree uses this module. It is compiled here so that the compiler checks it.
 #[allow(dead_code)]
 mod switch;
 mod tree;
@@ -28,31 +30,31 @@ use trial::{Fate, Judge, Trial};
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Chooses the sample
+    /// The seed that selects the sample
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// How many mutants the sample has
+    /// The number of mutants in the sample
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u16).range(..=2000))]
     count: u16,
-    /// Choose them from these files and folders, and not from the deciding modules
+    /// Choose mutants from these files and folders instead of the modules with decision logic
     #[arg(long, value_name = "PATH,...", value_delimiter = ',')]
     paths: Vec<String>,
-    /// Try only these mutants, named as a report names them
+    /// Try only these mutants, given by the names that a report prints
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     only: Vec<String>,
-    /// How long a mutant runs in each simulator, and in each binary of tests
+    /// The time budget of each mutant per simulator and per test binary, in seconds
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// How many processes run at a time
+    /// The number of processes to run in parallel
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=512))]
     jobs: u16,
-    /// Run only these binaries of ordinary tests, such as `highwater_core,core`, or `none`
+    /// Run only these test binaries, such as `highwater_core,core`, or `none`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     tests: Option<Vec<String>>,
     /// Build and run only the ordinary tests of these packages, such as `highwater-schema`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     packages: Vec<String>,
-    /// Let ordinary tests judge alone, and build no simulator
+    /// Use only ordinary tests to detect mutants, and do not build the simulators
     #[arg(long)]
     no_simulators: bool,
     /// Stop once the mutants are built
@@ -62,14 +64,14 @@ pub(crate) struct Options {
     size: Size,
 }
 
-/// The copy of the tree, with a sample that compiles.
+/// A copy of the source tree that contains a sample of mutants and has compiled successfully.
 struct Planted {
     copy: PathBuf,
-    /// A mutant's place here is the number of its switch.
+    /// The mutants in the copy. A mutant's index in this list is the number of its switch.
     sample: Vec<Mutant>,
-    /// A hash of the copy.
+    /// A hash of the files in the mutated copy, which identifies the journal of results.
     fingerprint: u64,
-    /// `None` if ordinary tests judge alone.
+    /// The simulators built from the mutated copy, or `None` with `--no-simulators`.
     simulators: Option<Simulators>,
 }
 
@@ -83,7 +85,7 @@ impl Options {
         }
     }
 
-    /// The command that builds the ordinary tests.
+    /// Returns the cargo command that builds the ordinary tests in the mutated copy.
     fn build_tests(&self, copy: &Path) -> Command {
         let mut cargo = cargo::command(copy);
         cargo.args(["test", "--no-run"]).args(self.packages.iter().flat_map(|package| ["-p", package]));
@@ -121,20 +123,22 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Builds the first judges with the sample in them, and replaces mutants that do not compile by the next ones.
+/// Writes a copy of the tree with the sampled mutants, and builds the simulators from it (the tests, with
+/// `--no-simulators`). Replaces each mutant that does not compile with the next candidate.
 ///
-/// Such a mutant costs only a check of its crate: the compiler stops before it generates code.
+/// Such a mutant costs only a type check of its crate, because the compiler stops before code generation.
 fn plant(root: &Path, work: &Path, options: &Options) -> Result<Planted> {
     let tree = Tree::read(root)?;
     let mut candidates = tree.mutants(&options.paths())?;
     eprintln!("there are {} mutants to choose from", candidates.len());
     candidates.sort_by_cached_key(|mutant| sites::hash(format!("{} {}", options.seed, mutant.name).bytes()));
-    // Remembered, so that a command that continues plants the same text at once, and builds nothing.
+    // Uncompilable mutants are saved, so that a resumed command produces the same copy at once and needs no
+    // rebuild.
     let list = work.join("do-not-compile.txt");
     let listed = if list.exists() { fs::read_to_string(&list).at(&list)? } else { String::new() };
     let mut dropped: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
     let copy = work.join("tree");
-    // Names the copy of which the simulators in `work` were built.
+    // Holds the fingerprint of the copy from which the simulators in `work_dir` were built.
     let stamp = work.join("built.txt");
     loop {
         candidates.retain(|mutant| !dropped.contains(&mutant.name));
@@ -173,7 +177,7 @@ fn plant(root: &Path, work: &Path, options: &Options) -> Result<Planted> {
     }
 }
 
-/// The first candidates, and those that are asked for by name.
+/// Returns the mutants to build: the first `--count` candidates, plus the candidates named by `--only`.
 fn sample(candidates: &[Mutant], options: &Options) -> Result<Vec<Mutant>> {
     let mut sample: Vec<_> = candidates.iter().take(options.count.into()).cloned().collect();
     for name in &options.only {
@@ -187,7 +191,8 @@ fn sample(candidates: &[Mutant], options: &Options) -> Result<Vec<Mutant>> {
     Ok(sample)
 }
 
-/// Builds what `cargo test` runs. The quick tests of the core come first, and those of real processes last.
+/// Builds the test binaries and returns them in run order: the fast core tests first, and the tests that start
+/// real processes last.
 fn test_binaries(copy: &Path, options: &Options) -> Result<Vec<Executable>> {
     let mut binaries = Build::run(&mut options.build_tests(copy))?.executables()?;
     binaries.retain(|binary| binary.is_test);
@@ -205,11 +210,11 @@ fn test_binaries(copy: &Path, options: &Options) -> Result<Vec<Executable>> {
     Ok(binaries)
 }
 
-/// One job for each test of a binary.
+/// Returns one job for each test in a test binary, except the `tidy` tests.
 fn tests_of(binary: &Executable) -> Result<Vec<Job>> {
     let list = output_of(Command::new(&binary.path).args(["--list", "--format", "terse"]))?;
     let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    // The rules of `tidy` read the sources, and rightly object to the switches.
+    // The `tidy` tests inspect the sources, and would reject the inserted switches.
     let names = names.filter(|name| !name.starts_with("tidy::"));
     Ok(names.map(|name| Job::new(format!("{} {name}", binary.name), binary, &["--exact", name])).collect())
 }

@@ -1,6 +1,8 @@
-//! Finds the places of a source file where a small mistake can be planted, and plants some of them.
+//! Finds the sites in a source file at which a small bug (a mutant) can be introduced, and inserts chosen
+//! mutants into the source.
 //!
-//! Planting keeps every line at its number, so the compiler's errors and panics point into the original file.
+//! Insertion preserves line numbers, so compiler errors and panics refer to the right lines of the original
+//! file.
 
 use proc_macro2::Span;
 use std::ops::{Range, RangeInclusive};
@@ -8,34 +10,38 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Attribute, BinOp, Block, Expr, ExprBinary, Signature, Stmt};
 
-/// One mistake that could be made.
+/// A small bug that can be introduced at one site in a source file.
 #[derive(Clone, Debug)]
 pub(super) struct Mutant {
-    /// A hash of file, function and change. It stays the same when other code moves.
+    /// The mutant's identifier: a hash of its file, function and mutation. It stays the same when other code
+    /// moves.
     pub(super) name: String,
-    /// From the root of the workspace.
+    /// The path of the source file, relative to the workspace root.
     pub(super) file: String,
     pub(super) line: usize,
-    /// The change, for people.
+    /// A human-readable description of the mutation.
     pub(super) description: String,
-    /// The lines of the function around it.
+    /// The line range of the enclosing function.
     pub(super) function_lines: RangeInclusive<usize>,
-    /// The bytes of the expression or statement.
+    /// The byte range of the mutated expression or statement in the source file.
     bytes: Range<usize>,
     change: Change,
 }
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// A part of a condition always has the value that leaves the decision to the other parts.
+    /// An operand of `&&` or `||` always evaluates to `neutral`, so the other operands alone decide the
+    /// condition.
     PartLost { neutral: bool },
-    /// A comparison says the opposite of equal values. `switch` is its function in `switch.rs`.
+    /// A comparison gives the opposite result for equal values, as if `<` were `<=`. `switch` names the
+    /// function in `switch.rs` that replaces the operator.
     Boundary { operator: Range<usize>, switch: &'static str },
-    /// A call or an assignment is left out.
+    /// A call or an assignment statement is not executed.
     LeftOut,
 }
 
-/// FNV-1a with a final mix. The standard library does not promise to keep its hashes from one release to the next.
+/// Computes FNV-1a with a final mixing step. The standard library's hashers are unsuitable, because their
+/// output may change between Rust releases.
 pub(super) fn hash(bytes: impl IntoIterator<Item = u8>) -> u64 {
     let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, add);
@@ -43,16 +49,16 @@ pub(super) fn hash(bytes: impl IntoIterator<Item = u8>) -> u64 {
     hash ^ (hash >> 32)
 }
 
-/// All mutants of a file.
+/// Parses a source file and returns all of its possible mutants.
 pub(super) fn find(file: &str, source: &str) -> syn::Result<Vec<Mutant>> {
     let mut finder = Finder { file, source, function: None, found: Vec::new() };
     finder.visit_file(&syn::parse_file(source)?);
     Ok(finder.found)
 }
 
-/// The source with these mutants in it, each behind the switch of its number.
+/// Returns `source` with the given mutants inserted, each guarded by the switch with the given number.
 pub(super) fn plant(source: &str, mutants: &[(usize, &Mutant)]) -> String {
-    // Mutants may lie inside of each other. At one place, the inner ones end first and the outer ones begin first.
+    // Mutants can be nested. At the same position, inner mutants close first and outer mutants open first.
     let mut edits: Vec<(Range<usize>, isize, String)> = Vec::new();
     for (number, mutant) in mutants {
         let Range { start, end } = mutant.bytes;
@@ -64,7 +70,8 @@ pub(super) fn plant(source: &str, mutants: &[(usize, &Mutant)]) -> String {
             }
             Change::LeftOut => (format!("if crate::switch::is_kept({number}) {{ "), " }"),
         };
-        // A comparison that is also a part of a condition lies inside of that part.
+        // When a comparison is also an operand of `&&` or `||`, the operand mutant encloses the comparison
+        // mutant.
         let is_part = matches!(mutant.change, Change::PartLost { .. });
         let width = 2 * mutant.bytes.len().cast_signed() + isize::from(is_part);
         edits.push((start..start, isize::MAX - width, before));
@@ -84,13 +91,13 @@ pub(super) fn plant(source: &str, mutants: &[(usize, &Mutant)]) -> String {
 struct Finder<'a> {
     file: &'a str,
     source: &'a str,
-    /// Name and lines of the function that is being visited.
+    /// The name and line range of the function that is being visited, or `None` outside functions.
     function: Option<(String, RangeInclusive<usize>)>,
     found: Vec<Mutant>,
 }
 
 impl Finder<'_> {
-    /// The code at this place, on one line.
+    /// Returns the source text of `span`, collapsed to one line.
     fn text(&self, span: Span) -> String {
         self.source[span.byte_range()].split_whitespace().collect::<Vec<_>>().join(" ")
     }
@@ -112,7 +119,7 @@ impl Finder<'_> {
 
     fn visit_function(&mut self, attributes: &[Attribute], signature: &Signature, body: &Block) {
         let name = signature.ident.to_string();
-        // A `const fn` cannot ask a switch.
+        // A `const fn` cannot call a switch function.
         if is_for_tests(attributes) || is_check(&name) || signature.constness.is_some() {
             return;
         }
@@ -124,7 +131,8 @@ impl Finder<'_> {
 
     fn add_lost_parts(&mut self, condition: &ExprBinary, neutral: bool) {
         for part in [&*condition.left, &*condition.right] {
-            // `a && b && c` has three parts, and `a && b` is none of them. What a `let` binds cannot be left out.
+            // `a && b && c` has three operands, and `a && b` is not one of them. A `let` operand cannot be
+            // dropped, because it binds names.
             let is_chain = matches!(part, Expr::Binary(inner) if neutral_value(inner.op) == Some(neutral));
             if !is_chain && !matches!(part, Expr::Let(_)) {
                 let operator = self.text(condition.op.span());
@@ -135,7 +143,8 @@ impl Finder<'_> {
     }
 }
 
-/// The value of a part that does not decide a condition with this operator.
+/// Returns the identity value of a logical operator: `true` for `&&` and `false` for `||`. Returns `None` for
+/// other operators.
 const fn neutral_value(operator: BinOp) -> Option<bool> {
     match operator {
         BinOp::And(_) => Some(true),
@@ -144,7 +153,8 @@ const fn neutral_value(operator: BinOp) -> Option<bool> {
     }
 }
 
-/// Assertions and audits test the code, and decide nothing.
+/// Whether the function name denotes an assertion or an audit. Such functions only check the code, so they are
+/// not mutated.
 fn is_check(function: &str) -> bool {
     function.starts_with("assert") || function.starts_with("audit")
 }
@@ -154,7 +164,7 @@ fn is_for_tests(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| attribute.meta.require_list().is_ok_and(is_test))
 }
 
-/// Whether a statement that consists of this expression is a call or an assignment.
+/// Whether a statement that consists of this expression is a call or an assignment, which a mutant may skip.
 fn can_be_left_out(expression: &Expr) -> bool {
     match expression {
         Expr::MethodCall(call) => !is_check(&call.method.to_string()),

@@ -1,27 +1,30 @@
-//! The switches of the mutants. This file becomes a module of each mutated crate in the copy of the tree, and only there.
+//! The runtime switches that activate mutants. This file is added as a module to each mutated crate, only in
+//! the copy of the tree. The code that `sites.rs` inserts calls these functions by name.
 //!
-//! `HIGHWATER_MUTANT` is the number of the mutant that is on. If `HIGHWATER_MUTANT_LOG` names a file, a mutant's number is
-//! appended to it the 1st, 2nd, 4th, 8th... time that its code would have had another outcome.
+//! `HIGHWATER_MUTANT` holds the number of the active mutant. If `HIGHWATER_MUTANT_LOG` names a file, a mutant's
+//! number is appended to that file the 1st, 2nd, 4th, 8th... time that the mutant would have changed the code's
+//! behaviour.
 
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The most mutants that one build can have.
+/// The maximum number of mutants in one build.
 pub(crate) const MUTANTS_MAX: usize = 4096;
 
 static ON: LazyLock<Option<usize>> = LazyLock::new(|| std::env::var("HIGHWATER_MUTANT").ok()?.parse().ok());
 static DIFFERENCES: [AtomicU64; MUTANTS_MAX] = [const { AtomicU64::new(0) }; MUTANTS_MAX];
 
-/// Called where the mutant would make a difference. Says whether it is on.
+/// Records that `mutant` would change the code's behaviour at this call, and returns whether it is the active
+/// mutant.
 #[inline(never)]
 fn strikes(mutant: usize) -> bool {
     let count = DIFFERENCES[mutant].fetch_add(1, Ordering::Relaxed) + 1;
     if count.is_power_of_two()
         && let Some(path) = std::env::var_os("HIGHWATER_MUTANT_LOG")
     {
-        // Written at once and in one piece: tests kill their processes, and several of them share the file.
+        // Use one unbuffered write, because tests kill their processes and several processes share the file.
         let log = OpenOptions::new().create(true).append(true).open(path);
         log.and_then(|mut log| log.write_all(format!("{mutant}\n").as_bytes())).expect("the log is writable");
     }

@@ -1,4 +1,4 @@
-//! The copy of the tree that has the mutants in it. The contributor's own files are only read.
+//! Writes the copy of the source tree that contains the mutants. The developer's own files are never modified.
 
 use super::sites::{self, Mutant};
 use crate::cargo::output_of;
@@ -8,10 +8,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Files and folders that hold only tests, or checks for tests.
+/// The names of files and directories that contain only tests or test support, and are never mutated.
 const TEST_FILES: [&str; 4] = ["tests", "tests.rs", "testing.rs", "audit.rs"];
 
-/// The files of the workspace, as they were when the command began.
+/// An in-memory snapshot of the workspace's files, taken when the command starts.
 #[derive(Debug)]
 pub(super) struct Tree {
     root: PathBuf,
@@ -19,7 +19,7 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// Reads what git tracks or would track.
+    /// Reads all files that git tracks, and all untracked files that git does not ignore.
     pub(super) fn read(root: &Path) -> Result<Self> {
         let arguments = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
         let names = output_of(Command::new("git").current_dir(root).args(arguments))?;
@@ -35,7 +35,7 @@ impl Tree {
         str::from_utf8(bytes).map_err(|cause| Error::malformed(name, cause))
     }
 
-    /// Every mutant of these files and folders.
+    /// Returns all possible mutants in the given files and directories.
     pub(super) fn mutants(&self, paths: &[String]) -> Result<Vec<Mutant>> {
         if let Some(path) = paths.iter().find(|path| !self.files.keys().any(|name| is_source_in(name, path)))
         {
@@ -50,9 +50,10 @@ impl Tree {
         Ok(mutants)
     }
 
-    /// Makes `copy` this tree with the mutants in it, and returns a hash of all that programs may read there.
+    /// Writes this tree to `copy_dir` with the mutants inserted, and returns a hash of all files except the
+    /// Markdown files, which no program reads.
     ///
-    /// Files that are right already are not touched, so cargo builds only what has changed.
+    /// Files whose contents are already correct are not rewritten, so cargo rebuilds only what has changed.
     pub(super) fn write(&self, copy: &Path, mutants: &[Mutant]) -> Result<u64> {
         let mut files = self.files.clone();
         for name in mutants.iter().map(|mutant| &mutant.file) {
@@ -80,9 +81,9 @@ impl Tree {
         if fs::read(path).is_ok_and(|present| present == bytes) {
             return Ok(());
         }
-        fs::create_dir_all(path.parent().expect("it lies in the copy")).at(path)?;
+        fs::create_dir_all(path.parent().expect("the file is inside the copy")).at(path)?;
         fs::write(path, bytes).at(path)?;
-        // Scripts stay executable. The switches have no original.
+        // Copy the permissions, so that scripts stay executable. `switch.rs` has no original to copy them from.
         if let Ok(original) = fs::metadata(self.root.join(name)) {
             fs::set_permissions(path, original.permissions()).at(path)?;
         }
@@ -90,7 +91,7 @@ impl Tree {
     }
 }
 
-/// Removes the files that an earlier run has copied and that are gone since.
+/// Removes the files that an earlier run copied and that no longer exist in the source tree.
 fn remove_stale(copy: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<()> {
     fs::create_dir_all(copy).at(copy)?;
     let list = copy.join(".copied");
@@ -101,12 +102,13 @@ fn remove_stale(copy: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<()> {
     fs::write(&list, files.keys().map(|name| format!("{name}\n")).collect::<String>()).at(&list)
 }
 
-/// The folder of the package among whose sources a file is.
+/// Returns the directory of the package that contains the source file `name`, or `None` if the file is not
+/// under a `src/` directory.
 fn package_of(name: &str) -> Option<&str> {
     name.split_once("/src/").map(|(package, _)| package)
 }
 
-/// Whether a file is code of the product, and is `path` or lies below it.
+/// Whether the file `name` is a non-test Rust source of a package, and is equal to or below `path`.
 fn is_source_in(name: &str, path: &str) -> bool {
     let is_for_tests = name.split('/').any(|part| TEST_FILES.contains(&part));
     Path::new(name).starts_with(path) && name.ends_with(".rs") && package_of(name).is_some() && !is_for_tests

@@ -1,4 +1,5 @@
-//! Tries the mutants that are still alive on one stage of jobs, such as the seeds of a simulator or a binary of tests.
+//! Runs the surviving mutants against one stage of jobs at a time. A stage is the seeds of one simulator or the
+//! tests of one binary.
 
 use super::journal::{Journal, Outcome};
 use crate::error::{Error, Result};
@@ -7,38 +8,40 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// A mutant gets so many runs in a stage, however long they take.
+/// The minimum number of jobs that are tried for a mutant in one stage, even if they exceed the time budget.
 const RUNS_MIN: usize = 2;
 
-/// What kind of job a stage has.
+/// The kind of jobs that a stage uses to detect mutants: simulator seeds or ordinary tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Judge {
     Simulators,
     Tests,
 }
 
-/// What is known of one mutant.
+/// The results of one mutant over all stages so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fate {
-    /// The job that failed with it.
+    /// The kind and name of the job that failed with the mutant active, or `None` while the mutant survives.
     pub(super) killer: Option<(Judge, String)>,
     pub(super) seeds: Runs,
     pub(super) tests: Runs,
 }
 
-/// In how many jobs a mutant would make a difference, and how many of these ran with it.
+/// The number of jobs whose behaviour a mutant would change (`affected`), and the number of those jobs that ran
+/// with the mutant active (`tried`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Runs {
     pub(super) differing: usize,
     pub(super) tried: usize,
 }
 
+/// The state of mutation testing across all stages.
 #[derive(Debug)]
 pub(super) struct Trial {
     pub(super) journal: Journal,
-    /// By the number of the mutant.
+    /// The results so far, keyed by mutant number.
     pub(super) fates: BTreeMap<usize, Fate>,
-    /// How much time a mutant gets in a stage.
+    /// The run time that one mutant may use in one stage.
     pub(super) budget: Duration,
     pub(super) threads: usize,
 }
@@ -48,7 +51,8 @@ impl Trial {
         self.fates.iter().filter(|(_, fate)| fate.killer.is_none()).map(|(mutant, _)| *mutant).collect()
     }
 
-    /// Runs every job without a mutant, and then each living mutant where it makes a difference.
+    /// Runs every job with no mutant active, and then runs each surviving mutant in the jobs whose behaviour it
+    /// would change.
     pub(super) fn stage(&mut self, name: &str, judge: Judge, jobs: &[Job]) -> Result<()> {
         let alive = self.alive();
         if alive.is_empty() || jobs.is_empty() {
@@ -76,7 +80,10 @@ impl Trial {
         Ok(())
     }
 
-    /// Runs a mutant until a job fails or its time is spent. Jobs in which it strikes most for their time come first.
+    /// Runs jobs with `mutant` active until one fails or the time budget is spent. Jobs that hit the mutant
+    /// most often relative to their run time go first.
+    ///
+    /// Returns the run counts, and the name of the job that failed, if any.
     fn hunt(&self, mutant: usize, jobs: &[(&Job, &Outcome)]) -> Result<(Runs, Option<String>)> {
         let mut differing: Vec<_> =
             jobs.iter().filter(|(_, run)| run.differences.contains_key(&mutant)).collect();
@@ -99,7 +106,7 @@ impl Trial {
     }
 }
 
-/// The results of `work`, in the order of the items.
+/// Applies `work` to all items on `threads` threads, and returns the results in the order of the items.
 fn in_parallel<T: Sync, R: Send>(
     threads: usize,
     items: &[T],
@@ -122,7 +129,8 @@ mod tests {
     use super::*;
     use std::path::Path;
 
-    /// A job in which these mutants make a difference, and which fails with one of them. It notes each of its runs.
+    /// Returns a shell job that reports hits for the mutants in `affected`, and fails when mutant `fails_with`
+    /// is active. The job logs each of its runs to the file `runs`.
     fn job(folder: &Path, name: &str, differing: &str, fails_with: usize) -> Job {
         let script = format!(
             "echo {name}:$HIGHWATER_MUTANT >> runs; printf '%s\\n' {differing} >> ${{HIGHWATER_MUTANT_LOG:-/dev/null}}

@@ -1,5 +1,5 @@
-//! The operator of a run with a store. It turns tiering on and off, deletes records, moves tiered partitions, and deletes a
-//! tiered topic and makes it again. It never waits for an answer.
+//! The simulated operator of a run with an object store. It enables and disables tiering, deletes records,
+//! reassigns tiered partitions, and deletes and recreates a tiered topic. It never waits for a response.
 
 use super::contact::Contact;
 use super::operator::{create, delete, reassign, set_all};
@@ -22,7 +22,8 @@ const TIERED: [&str; 5] = [ARCHIVE, TOPIC, EXPENDABLE, PAYMENTS, RECEIPTS];
 
 type Settings = Vec<(&'static str, &'static str)>;
 
-/// The settings that turn tiering on, with a local retention that a few segments exceed.
+/// Returns topic settings that enable tiering, with a random local retention so small that a few segments
+/// exceed it.
 pub(crate) fn tiering_on(rng: &mut Rng) -> Settings {
     let (bytes, ms) = *rng.pick(&[("1", "-2"), ("1", "-2"), ("3000", "-2"), ("-2", "300"), ("3000", "1500")]);
     vec![
@@ -34,7 +35,7 @@ pub(crate) fn tiering_on(rng: &mut Rng) -> Settings {
     ]
 }
 
-/// KIP-950.
+/// Topic settings that stop uploads to the object store but leave the uploaded data readable (KIP-950).
 const COPY_DISABLED: [(&str, &str); 3] =
     [("remote.log.copy.disable", "true"), ("local.retention.bytes", "-2"), ("local.retention.ms", "-2")];
 const TIERING_OFF: [(&str, &str); 2] =
@@ -44,11 +45,12 @@ const TIERING_OFF: [(&str, &str); 2] =
 pub(crate) struct Archivist {
     pub(crate) contact: Contact,
     nodes: usize,
-    /// Whom it takes for the controller.
+    /// The node that this client believes to be the active controller.
     controller: Place,
-    /// Of a thousand looks at the clock, so many lead to a request.
+    /// The probability, in permille, that a timer tick sends a request.
     permille: u32,
-    /// The topics whose records it may delete. The clients of transactions need all of theirs.
+    /// The topics whose records this client may delete. The transaction topics are excluded, because their
+    /// clients need every record.
     deletable: Vec<&'static str>,
     is_stopping: bool,
 }
@@ -61,7 +63,7 @@ impl Archivist {
         Self { contact, nodes, controller: 0, permille, deletable, is_stopping: false }
     }
 
-    /// Nothing new from here on.
+    /// Stops sending new requests.
     pub(crate) const fn stop(&mut self) {
         self.is_stopping = true;
     }
@@ -101,7 +103,7 @@ impl Archivist {
             2 => set_all(deletable, &TIERING_OFF),
             3..=9 => set_all(any, &tiering_on(rng)),
             10..=13 => {
-                // A replica that leaves and comes back is a new one.
+                // A replica that is removed and later added again starts with an empty log.
                 let mut replicas: Vec<_> = (0..self.nodes).map(broker_of).collect();
                 replicas.rotate_left(rng.below(self.nodes as u64) as usize);
                 replicas.truncate(*rng.pick(&[2, 3, 3]));
@@ -125,10 +127,11 @@ impl Archivist {
 
     fn ask(&mut self, env: &mut Env, request: AdminRequest) {
         if env.trace.is_recording() {
-            env.trace.tell(env.now, "archivist", format_args!("asks {request:?}"));
+            env.trace.tell(env.now, "tiering", format_args!("requests {request:?}"));
         }
         self.contact.ask(env, self.controller, Request::Admin(Box::new(request)));
-        // It comes back to this one if that answers.
+        // Move on to the next node. `on_response` undoes this if the current node turns out to be the
+        // controller.
         self.controller = (self.controller + 1) % self.nodes as Place;
     }
 

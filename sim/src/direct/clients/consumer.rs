@@ -1,4 +1,5 @@
-//! A simulated consumer: reads assigned partitions from the beginning on and compares all it sees with the truth.
+//! A simulated consumer, which reads its assigned partitions from the start and checks everything it receives
+//! against the ground truth.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use super::fetch_session::{FetchSession, Wanted};
@@ -14,33 +15,35 @@ use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::sorted::SortedMap;
 
-/// How often a consumer looks at its clock.
+/// The interval of the consumer's timer.
 const TICK: Time = 40 * MILLI;
 
-/// How long a reader leaves a partition alone, after an error or of its own accord.
+/// How long a reader stops fetching a partition after an error or a voluntary pause.
 const PAUSE: Time = 30 * MILLI;
 
-/// Of a thousand answers of a partition, after so many the reader pauses it.
+/// The probability, in permille, that the reader pauses a partition after a successful fetch.
 const PAUSING_PERMILLE: u32 = 20;
 
-/// Of a thousand looks at its clock, at so many a consumer that rewinds goes back in a partition.
+/// The probability, in permille per timer tick and partition, that a rewinding consumer seeks backwards.
 const REWINDING_PERMILLE: u32 = 8;
 
-/// `max.partition.fetch.bytes`.
+/// The consumer's `max.partition.fetch.bytes`.
 const PARTITION_BYTES_MAX: i32 = 8_000;
 
-/// Where a reader stands in one partition.
+/// A reader's position in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Position {
     pub(crate) offset: Offset,
     pub(crate) last_epoch: Option<LeaderEpoch>,
-    /// The epoch of the last record before a committed offset: a leader of an older one does not know of it (KIP-320).
+    /// The leader epoch of the last record before the committed offset at which the reader resumed. The reader
+    /// does not fetch from a leader with an older epoch, which cannot know that record (KIP-320).
     pub(crate) least_epoch: Option<LeaderEpoch>,
     retry_at: Time,
 }
 
 impl Position {
-    /// What to ask of the leader of this epoch. Nothing, if that is too old.
+    /// Builds the fetch request entry for this position, addressed to the leader of `epoch`. Returns `None` if
+    /// `epoch` is older than `min_leader_epoch`.
     fn wanted(&self, of: TopicPartition, epoch: Option<LeaderEpoch>) -> Option<FetchPartition> {
         (epoch >= self.least_epoch).then_some(FetchPartition {
             topic: TopicKey::Id(of.topic_id),
@@ -54,7 +57,8 @@ impl Position {
     }
 }
 
-/// Reads partitions, one fetch under way for each broker.
+/// Fetches a set of partitions from their leaders, with at most one fetch in flight per broker. Both standalone
+/// consumers and group members use it.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     pub(crate) positions: SortedMap<TopicPartition, Position>,
@@ -62,22 +66,23 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Begins, or goes on, at an offset.
+    /// Starts or continues reading `partition` at `offset`.
     pub(crate) fn assign(&mut self, partition: TopicPartition, offset: Offset) {
         self.resume(partition, offset, None);
     }
 
-    /// Goes on at a committed offset, of which the commit says whose leader the last record was of.
+    /// Continues reading `partition` at a committed offset. `epoch` is the leader epoch of the preceding
+    /// record, as stored with the commit.
     pub(crate) fn resume(&mut self, partition: TopicPartition, offset: Offset, epoch: Option<LeaderEpoch>) {
         self.positions.insert(partition, Position { offset, least_epoch: epoch, ..Position::default() });
     }
 
-    /// Reads nothing any more.
+    /// Unassigns all partitions.
     pub(crate) fn clear(&mut self) {
         self.positions.clear();
     }
 
-    /// Sends every fetch that is due.
+    /// Sends a fetch to each leader that has no fetch in flight, for the partitions that are not paused.
     pub(crate) fn poll(&mut self, env: &mut Env, contact: &mut Contact) {
         let (now, mut led) = (env.now, SortedMap::<Place, Wanted>::new());
         for (partition, position) in self.positions.iter().filter(|(_, position)| position.retry_at <= now) {
@@ -94,7 +99,7 @@ impl Reader {
         }
     }
 
-    /// Takes the answer to a fetch, and fetches again.
+    /// Handles the response to the fetch request `id`, and sends the next fetches.
     pub(crate) fn answered(
         &mut self,
         env: &mut Env,
@@ -113,7 +118,7 @@ impl Reader {
             if wanted != Some(&read) {
                 env.truth.complain(
                     "O16",
-                    format_args!("a session reads {read:?} where its client wants {wanted:?}"),
+                    format_args!("a session reads {read:?} but its client requested {wanted:?}"),
                 );
             }
             self.take(env, contact, &read, result);
@@ -121,7 +126,8 @@ impl Reader {
         self.poll(env, contact);
     }
 
-    /// Takes the answer of one partition, unless the reader stands elsewhere by now.
+    /// Handles the fetch result of one partition. Ignores the result if the reader's position has changed since
+    /// the request.
     fn take(
         &mut self,
         env: &mut Env,
@@ -140,7 +146,7 @@ impl Reader {
                     let offset = damaged.header().base_offset;
                     env.truth.complain(
                         "O41",
-                        format_args!("a consumer is given damaged bytes at offset {offset}"),
+                        format_args!("a consumer received damaged bytes at offset {offset}"),
                     );
                 }
                 env.totals.read += env.truth.read(partition, position, &fetched);
@@ -158,7 +164,7 @@ impl Reader {
         }
     }
 
-    /// Whether everything that is committed was read.
+    /// Whether the reader has read all committed records of its partitions.
     pub(crate) fn has_all(&self, truth: &Truth) -> bool {
         self.positions.iter().all(|(partition, position)| {
             truth.partition(*partition).is_none_or(|known| position.offset >= known.high_watermark())
@@ -166,15 +172,16 @@ impl Reader {
     }
 }
 
-/// A consumer without a group.
+/// A simulated consumer that belongs to no group and reads all partitions of its topics.
 #[derive(Debug)]
 pub(crate) struct Consumer {
     contact: Contact,
     topics: Vec<String>,
     reader: Reader,
-    /// A question for the latest offset that is under way, with what had been told before it.
+    /// The in-flight request for a partition's latest offset, if any: the request id, the partition and the
+    /// send time.
     latest: Option<(u64, TopicPartition, Time)>,
-    /// Whether it goes back now and then, to records that have left the disks.
+    /// Whether the consumer occasionally seeks backwards, to read records that exist only in the object store.
     rewinds: bool,
 }
 
@@ -183,7 +190,7 @@ impl Consumer {
         Self { contact, topics, reader: Reader::default(), latest: None, rewinds }
     }
 
-    /// From here on it only reads forward.
+    /// Stops rewinding, so that the consumer only reads forwards from now on.
     pub(crate) const fn settle_down(&mut self) {
         self.rewinds = false;
     }
@@ -196,7 +203,7 @@ impl Consumer {
         &self.reader
     }
 
-    /// A connection broke; what was asked on it times out.
+    /// Handles a broken connection to `node`. The requests in flight on it will time out.
     pub(crate) fn reset(&mut self, node: Place) {
         self.contact.reconnect(node);
     }
@@ -272,7 +279,8 @@ impl Consumer {
 }
 
 impl Truth {
-    /// A reader got an answer: compares it with what is committed (O2, O5, O16) and moves the position on.
+    /// Checks a fetch result against the committed records (O2, O5, O16), and advances `position`. Returns the
+    /// number of records read.
     fn read(&mut self, partition: TopicPartition, position: &mut Position, fetched: &Fetched) -> u64 {
         let Some(known) = self.partition(partition) else { return 0 };
         let mut records = 0;
@@ -280,7 +288,7 @@ impl Truth {
         if fetched.bounds.high_watermark > known.high_watermark() {
             verdict = Err((
                 "O5",
-                format!("a reader is told of the high watermark {}", fetched.bounds.high_watermark),
+                format!("a reader received the high watermark {}", fetched.bounds.high_watermark),
             ));
         }
         if let Some(end) = fetched.bounds.diverging.map(|diverging| diverging.end) {
@@ -292,7 +300,7 @@ impl Truth {
         for batch in &fetched.records {
             let (base, next) = (batch.header().base_offset, batch.header().next_offset());
             if base > position.offset && position.offset >= fetched.bounds.log_start {
-                verdict = Err(("O16", format!("a reader at {} is given offset {base}", position.offset)));
+                verdict = Err(("O16", format!("a reader at {} received offset {base}", position.offset)));
             }
             match known.committed_at(base) {
                 Some(entry) if entry.chain == batch.chain => {}
@@ -307,20 +315,21 @@ impl Truth {
             && !known.is_excused
         {
             let what =
-                format!("{}: {what}; committed is everything before {}", known.name, known.high_watermark());
+                format!("{}: {what}; the high watermark is {}", known.name, known.high_watermark());
             self.complain(oracle, what);
         }
         records
     }
 
-    /// A reader was told that its position lies outside the log (O19).
+    /// Checks that an `OffsetOutOfRange` error for `position` is justified (O19), and if so resets the position
+    /// to the log start.
     fn out_of_range(&mut self, partition: TopicPartition, position: &mut Position) {
         let Some(known) = self.partition(partition) else { return };
         if position.offset <= known.high_watermark()
             && position.offset >= known.log_start
             && !known.is_excused
         {
-            let what = format!("{}: offset {} is said to be out of range", known.name, position.offset);
+            let what = format!("{}: offset {} is reported as out of range", known.name, position.offset);
             self.complain("O19", what);
             return;
         }
@@ -328,12 +337,13 @@ impl Truth {
         position.last_epoch = None;
     }
 
-    /// A client was told the latest offset: never below what an earlier leader, or this one, told before (O5).
+    /// Checks a latest offset that a leader returned to a client (O5). It must not exceed the high watermark,
+    /// or be lower than an offset returned in an earlier leader epoch.
     fn latest_told(&mut self, partition: TopicPartition, epoch: LeaderEpoch, offset: Offset) {
         let Some(known) = self.partitions.get_mut(&partition) else { return };
         if offset > known.high_watermark() && !known.is_excused {
             let what = format!(
-                "{}: {offset} is told as the latest offset, beyond all that is committed",
+                "{}: {offset} is reported as the latest offset, beyond the high watermark",
                 known.name
             );
             self.complain("O5", what);

@@ -1,4 +1,5 @@
-//! What every simulated client has: a place, randomness of its own, connections, and what it knows of the cluster.
+//! The state that every simulated client has: its network endpoint, its own random stream, its connections and
+//! its cached metadata.
 
 use crate::direct::env::Env;
 use crate::direct::message::{Event, Message, Order, Request};
@@ -11,13 +12,14 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
 use std::sync::Arc;
 
-/// How long an answer is waited for before the client tries again, as `request.timeout.ms`.
+/// How long a client waits for a response before it retries, like `request.timeout.ms`.
 pub(crate) const REQUEST_TIMEOUT: Time = 2_000 * MILLI;
 
-/// How soon metadata may be asked for again.
+/// The minimum interval between a client's metadata requests.
 const REFRESH_PAUSE: Time = 50 * MILLI;
 
-/// A client's side of its connections.
+/// The state common to all simulated clients: the endpoint, random stream, cached metadata and connection to
+/// each node.
 #[derive(Clone, Debug)]
 pub(crate) struct Contact {
     pub(crate) place: Place,
@@ -25,9 +27,10 @@ pub(crate) struct Contact {
     nodes: usize,
     image: Option<Arc<MetadataImage>>,
     refreshed_at: Option<Time>,
-    /// The place of the next request to each node.
+    /// For each node, the connection number and request number that the next request will carry.
     orders: Vec<Order>,
-    /// Since when each node has been asked things and has said nothing.
+    /// For each node, the send time of the first request since the node's last message, or `None` if no request
+    /// was sent since then.
     silent_since: Vec<Option<Time>>,
 }
 
@@ -44,31 +47,32 @@ impl Contact {
         }
     }
 
-    /// A node has said something.
+    /// Records that a message from `node` has arrived, which resets the timeout of that connection.
     pub(crate) fn heard(&mut self, node: Place) {
         self.silent_since[node as usize] = None;
     }
 
-    /// Gives a connection up, with every request on it, for a new one.
+    /// Replaces the connection to `node` with a new one, abandoning all requests in flight on the old
+    /// connection.
     pub(crate) fn reconnect(&mut self, node: Place) {
         let order = &mut self.orders[node as usize];
         *order = Order { connection: order.connection + 1, number: 0 };
         self.silent_since[node as usize] = None;
     }
 
-    /// The newest metadata that any node told.
+    /// Returns the newest metadata image that this client has received, or `None` before the first one.
     pub(crate) fn image(&self) -> Option<&Arc<MetadataImage>> {
         self.image.as_ref()
     }
 
-    /// Takes metadata, unless they are older than what is known.
+    /// Caches `image`, unless the cached metadata is at least as new.
     pub(crate) fn learn(&mut self, image: Arc<MetadataImage>) {
         if self.image.as_ref().is_none_or(|known| known.offset() < image.offset()) {
             self.image = Some(image);
         }
     }
 
-    /// Asks some node for metadata, not too often.
+    /// Requests metadata from a random node, at most once per `METADATA_REFRESH_BACKOFF`.
     pub(crate) fn refresh(&mut self, env: &mut Env) {
         if self.refreshed_at.is_some_and(|at| env.now < at + REFRESH_PAUSE) {
             return;
@@ -82,13 +86,14 @@ impl Contact {
         self.rng.below(self.nodes as u64) as Place
     }
 
-    /// Who leads a partition, and in which epoch, as far as this client knows.
+    /// Returns the leader and leader epoch of `partition` according to the cached metadata, or `None` if no
+    /// leader is known.
     pub(crate) fn leader(&self, partition: TopicPartition) -> Option<(Place, LeaderEpoch)> {
         let state = self.image.as_ref()?.partition(partition)?;
         Some((node_of(state.leader?) as Place, state.leader_epoch))
     }
 
-    /// Sends a request; its number comes back.
+    /// Sends a request to the node `to`, and returns the request's id.
     pub(crate) fn ask(&mut self, env: &mut Env, to: Place, body: Request) -> u64 {
         let id = env.fresh();
         let next = &mut self.orders[to as usize];
@@ -99,7 +104,8 @@ impl Contact {
         id
     }
 
-    /// Looks at the clock again after a while. Connections to nodes that have been silent for too long are given up.
+    /// Schedules the client's timer to fire after `delay`. Also replaces the connections to nodes that have not
+    /// responded within the request timeout.
     pub(crate) fn alarm(&mut self, env: &mut Env, after: Time) {
         for node in 0..self.nodes {
             if self.silent_since[node].is_some_and(|since| env.now >= since + REQUEST_TIMEOUT) {
@@ -111,14 +117,16 @@ impl Contact {
     }
 }
 
-/// A node's side of its clients' connections: what follows on something lost never arrives, as TCP has it.
+/// A node's side of its client connections. As with TCP, no request is delivered after an earlier request on
+/// the same connection was lost.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     next: SortedMap<Place, Order>,
 }
 
 impl Connections {
-    /// Whether a request arrives.
+    /// Returns whether the request with this sequence is delivered, and if so expects the following one. A
+    /// request is delivered if it opens a connection or is the next on the current connection.
     pub(crate) fn takes(&mut self, client: Place, order: Order) -> bool {
         let next = self.next.entry(client).or_default();
         let is_new = order.number == 0 && order.connection >= next.connection;

@@ -1,4 +1,5 @@
-//! A simulated client's side of its fetch session with one broker (KIP-227), and how much its fetches wait for.
+//! A simulated client's side of its fetch session with one broker (KIP-227), and the random limits of its
+//! fetches.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use crate::direct::env::Env;
@@ -11,14 +12,15 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedMap;
 use std::time::Duration;
 
-/// Of a thousand fetches, so many close their session and go without one.
+/// The probability, in permille, that a fetch closes the session and runs without one.
 const CLOSING_PERMILLE: u32 = 20;
 
-/// What a client wants of a broker.
+/// The partitions that a client fetches from one broker, each with its fetch parameters.
 pub(crate) type Wanted = SortedMap<TopicPartition, FetchPartition>;
 
 impl Appetite {
-    /// Most fetches take whatever comes. Some wait for several batches, and some have room for hardly one.
+    /// Returns random fetch limits. Most fetches accept any amount of data, some wait for several batches, and
+    /// some have barely enough capacity for one batch.
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         Self {
             bytes_min: *rng.pick(&[0, 1, 1, 1, 1, 1, 1, 1, 400, 3_000]),
@@ -28,7 +30,7 @@ impl Appetite {
     }
 }
 
-/// A fetch that is under way.
+/// A fetch request that was sent and has no response yet.
 #[derive(Debug)]
 struct Asked {
     id: u64,
@@ -36,24 +38,25 @@ struct Asked {
     wanted: Wanted,
 }
 
-/// A session, or none yet: then id and epoch are 0.
+/// A simulated client's fetch session with one broker. `id` and `epoch` are 0 while no session is established.
 #[derive(Debug, Default)]
 pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
-    /// What the broker remembers at this epoch.
+    /// The partitions that the broker has cached for the session at the current epoch.
     known: Wanted,
     asked: Option<Asked>,
 }
 
 impl FetchSession {
-    /// Sends what has changed, unless a fetch is under way.
+    /// Sends a fetch that lists the differences between `requested` and the session's cached partitions. Does
+    /// nothing while a fetch is in flight and has not timed out.
     pub(crate) fn fetch(&mut self, env: &mut Env, contact: &mut Contact, broker: Place, wanted: Wanted) {
         if let Some(asked) = &self.asked {
             if env.now < asked.since + REQUEST_TIMEOUT {
                 return;
             }
-            // It goes on at the same epoch. A broker that has taken the lost fetch must refuse that.
+            // Retry with the same epoch. A broker that did process the lost fetch must reject the retry.
             contact.refresh(env);
         }
         let mut session = SessionRequest { session_id: self.id, epoch: self.epoch, uses_topic_ids: true };
@@ -73,7 +76,8 @@ impl FetchSession {
         self.asked = Some(Asked { id, since: env.now, wanted });
     }
 
-    /// Takes an answer, which names a session or 0. What the client wanted, if this session waits for that answer.
+    /// Handles the response to the fetch `id`, whose `session_id` is 0 if there is no session. Returns the
+    /// partitions that the fetch requested, or `None` if this session is not waiting for that response.
     pub(crate) fn answered(&mut self, id: u64, session_id: i32) -> Option<Wanted> {
         let Asked { wanted, .. } = self.asked.take_if(|asked| asked.id == id)?;
         *self = match session_id {

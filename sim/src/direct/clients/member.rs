@@ -1,4 +1,5 @@
-//! A simulated group member: joins, syncs, heartbeats, reads what it is assigned, commits, and leaves now and then.
+//! A simulated member of a classic consumer group. It joins, syncs, sends heartbeats, reads its assigned
+//! partitions, commits offsets, and occasionally leaves.
 
 use super::consumer::Reader;
 use super::contact::{Contact, REQUEST_TIMEOUT};
@@ -17,22 +18,27 @@ use highwater_protocol::Uuid;
 use highwater_protocol::messages as wire;
 use std::sync::Arc;
 
-/// The topic that committed offsets are kept in.
+/// The internal topic that stores committed offsets.
 pub(crate) use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 
 const PROTOCOL: &str = "sim";
 const TICK: Time = 50 * MILLI;
 const HEARTBEAT: Time = 300 * MILLI;
 const SESSION_MS: i32 = 1500;
-/// Longer than [`REQUEST_TIMEOUT`]: a join waits for the others.
+/// The timeout of a JoinGroup request. It exceeds [`REQUEST_TIMEOUT`] because a join waits for the other
+/// members.
 const JOIN_TIMEOUT: Time = 5_000 * MILLI;
 
-/// What a member calls itself.
+/// Returns the client id of the group member at `endpoint`.
 pub(crate) fn client_id(place: Place) -> String {
     format!("m{place}")
 }
 
-/// What the member waits for, or does.
+/// The phase of a simulated member in the classic group protocol.
+///
+/// A member moves from `Unjoined` through `Joining`, `Syncing` and `FetchingOffsets` to `Stable`, and skips
+/// `FetchingOffsets` if its assignment is empty. It returns to `Unjoined` when a join, sync or offset fetch
+/// fails or times out, when the group rebalances, and when it leaves.
 #[derive(Debug)]
 enum Phase {
     Outside,
@@ -44,7 +50,7 @@ enum Phase {
         request: u64,
         since: Time,
     },
-    /// Asks where the group stands in what it was assigned.
+    /// The member is waiting for the group's committed offsets of its assigned partitions.
     Resuming {
         request: u64,
         since: Time,
@@ -53,18 +59,18 @@ enum Phase {
     Working,
 }
 
-/// A commit that is under way.
+/// An OffsetCommit request that was sent and has no response yet.
 #[derive(Debug)]
 struct Commit {
     request: u64,
     since: Time,
     id: CommitId,
     offsets: Vec<(i32, i64)>,
-    /// A later generation was known to somebody when it left.
+    /// Whether some member already knew a newer generation when the commit was sent.
     is_stale: bool,
 }
 
-/// A member of a group that reads one topic.
+/// A simulated member of a classic consumer group that reads one topic.
 #[derive(Debug)]
 pub(crate) struct Member {
     contact: Contact,
@@ -84,7 +90,8 @@ pub(crate) struct Member {
     uuids: u64,
     leads: bool,
     may_leave: bool,
-    /// What it would have committed in its last generation: an application that is slow to stop may try later.
+    /// The member's previous generation and its (partition, offset) positions at the end of it. The member may
+    /// commit them late, as an application that is slow to stop would.
     leftover: Option<(i32, Vec<(i32, i64)>)>,
 }
 
@@ -116,22 +123,22 @@ impl Member {
         &mut self.contact
     }
 
-    /// Stays from here on.
+    /// Stops the member from leaving the group from now on.
     pub(crate) const fn settle_down(&mut self) {
         self.may_leave = false;
     }
 
-    /// Whether it has an assignment, perhaps an empty one, and works.
+    /// Whether the member has an assignment, possibly an empty one, and is consuming it.
     pub(crate) const fn is_working(&self) -> bool {
         matches!(self.phase, Phase::Working)
     }
 
-    /// Its group, its generation and what it is assigned.
+    /// Returns the member's group id, generation and assigned partitions.
     pub(crate) fn assignment(&self) -> (&str, i32, &[i32]) {
         (&self.group, self.generation, &self.assigned)
     }
 
-    /// A connection broke; what was asked on it times out.
+    /// Handles a broken connection to `node`. The requests in flight on it will time out.
     pub(crate) fn reset(&mut self, node: Place) {
         self.contact.reconnect(node);
     }
@@ -168,7 +175,7 @@ impl Member {
         }
     }
 
-    /// Goes back to joining.
+    /// Drops the member's assignment, so that it joins the group again at its next timer tick.
     fn step_out(&mut self, env: &mut Env) {
         self.phase = Phase::Outside;
         let offsets = self.offsets();
@@ -180,7 +187,7 @@ impl Member {
         self.contact.refresh(env);
     }
 
-    /// Tells what this member did, in the run's story.
+    /// Records an action of this member as a key event in the trace.
     fn tell(&self, env: &mut Env, what: std::fmt::Arguments<'_>) {
         let who = format_args!("client {}", self.contact.place);
         env.trace.tell(env.now, who, format_args!("{} {what}", self.group));
@@ -232,7 +239,8 @@ impl Member {
         }
     }
 
-    /// The leader hands the partitions out in turn, as bytes that only members here read.
+    /// Sends the SyncGroup request. The group leader assigns the partitions round-robin, in an encoding of one
+    /// byte per partition that only these simulated members understand.
     fn sync(&mut self, env: &mut Env, joined: &wire::JoinGroupResponse) {
         let members = &joined.members;
         let share = |place: usize| {
@@ -259,7 +267,8 @@ impl Member {
         }
     }
 
-    /// Asks for the group's committed offsets.
+    /// Requests the group's committed offsets for the assigned partitions. Returns the request id, or `None` if
+    /// the coordinator is unknown.
     fn ask_committed(&mut self, env: &mut Env) -> Option<u64> {
         let topics = wire::OffsetFetchRequestTopics {
             name: self.topic.clone(),
@@ -288,7 +297,8 @@ impl Member {
 
     fn work(&mut self, env: &mut Env) {
         self.reader.poll(env, &mut self.contact);
-        // what it would commit was fixed before it slept: whoever wakes up in an old generation tries it first
+        // Commit before the heartbeat, so that a member that resumes from a pause first tries to commit in its
+        // outdated generation.
         if env.now >= self.commit_at && self.commit.is_none() {
             self.commit_at = env.now + 100 * MILLI + self.contact.rng.below(400 * MILLI);
             self.commit(env);
@@ -303,7 +313,7 @@ impl Member {
             self.heartbeat_at = env.now;
             self.heartbeat = self.ask(env, GroupRequest::Heartbeat(Arc::default(), request));
         }
-        // An application asks how far its group has come, as `committed()` does.
+        // Occasionally query the group's committed offsets, as an application does with `committed()`.
         if !self.assigned.is_empty() && self.contact.rng.happens(100) {
             self.ask_committed(env);
         }
@@ -315,7 +325,8 @@ impl Member {
         }
     }
 
-    /// After the faults nobody else causes a rebalance, so the leader joins again when the topic has grown.
+    /// Rejoins the group if the topic's partition count has changed. The group leader does this after the
+    /// faults end, when nothing else triggers a rebalance.
     fn watch_partitions(&mut self, env: &mut Env) {
         self.contact.refresh(env);
         let topic = self.contact.image().and_then(|image| image.topic(&self.topic));
@@ -336,7 +347,8 @@ impl Member {
         self.step_out(env);
     }
 
-    /// The epoch of the record before an offset that it stands at (KIP-320).
+    /// Returns the leader epoch of the record before `offset` in partition `index` (KIP-320). Returns `None`
+    /// unless the member's position is `offset`.
     fn epoch_before(&self, index: i32, offset: i64) -> Option<LeaderEpoch> {
         let partition = TopicPartition { topic_id: self.topic_id, partition: PartitionIndex(index) };
         let position =
@@ -344,7 +356,7 @@ impl Member {
         position.last_epoch.max(position.least_epoch)
     }
 
-    /// How far it has read.
+    /// Returns the member's current position in each assigned partition, as (partition index, offset).
     fn offsets(&self) -> Vec<(i32, i64)> {
         let positions = self.reader.positions.iter();
         positions.map(|(partition, position)| (partition.partition.0, position.offset.0)).collect()
@@ -359,7 +371,8 @@ impl Member {
         }
     }
 
-    /// Commits what belongs to the generation before: nobody may take that (OF-01).
+    /// Sometimes commits the offsets of the member's previous generation, which the coordinator must reject
+    /// (OF-01).
     fn commit_leftover(&mut self, env: &mut Env) {
         if let Some((generation, offsets)) = self.leftover.take()
             && generation < self.generation
@@ -440,7 +453,7 @@ impl Member {
                 let first = answer.topics.first().and_then(|topic| topic.partitions.first());
                 let code = first.map_or(ErrorCode::None, |partition| partition.error_code);
                 let is_current = commit.id.generation == self.generation;
-                self.tell(env, format_args!("is told {code:?} of the commit of request {id}"));
+                self.tell(env, format_args!("receives {code:?} for the commit of request {id}"));
                 if code == ErrorCode::None {
                     env.totals.commits += 1;
                     let Commit { id, offsets, is_stale, .. } = commit;
@@ -493,7 +506,7 @@ impl Member {
     fn judge_committed(&self, env: &mut Env, id: u64, fetched: &wire::OffsetFetchResponseGroup) {
         let partitions = fetched.topics.iter().flat_map(|topic| &topic.partitions);
         let read: Vec<_> = partitions.map(|p| (p.partition_index, p.committed_offset)).collect();
-        self.tell(env, format_args!("is told of commits {read:?}"));
+        self.tell(env, format_args!("receives committed offsets {read:?}"));
         let verdict = env.truth.groups.read(id, &self.group, &read);
         env.truth.judge("O20", verdict);
     }
@@ -503,7 +516,8 @@ impl Member {
             if retries > 20 {
                 return self.step_out(env);
             }
-            // loading, or moved: asked again at once, which is what finds half-loaded coordinators
+            // The coordinator is loading or has moved. Retry at once, because that exposes coordinators that
+            // respond with half-loaded state.
             self.contact.refresh(env);
             return self.resume(env, retries + 1);
         }
@@ -517,7 +531,8 @@ impl Member {
         self.heartbeat_at = env.now;
     }
 
-    /// What a heartbeat or a commit says of the membership.
+    /// Reacts to the error code of a heartbeat or commit response, by rejoining the group or refreshing the
+    /// metadata.
     fn heard(&mut self, env: &mut Env, code: ErrorCode) {
         if !matches!(self.phase, Phase::Working) {
             return;

@@ -1,4 +1,5 @@
-//! Carries the requests of the members of all types of groups to the nodes.
+//! Connects the group-member workload that both drivers share to the direct driver's network. The workload
+//! covers all group types.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use crate::direct::env::Env;
@@ -13,26 +14,30 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::metadata::MetadataImage;
 use highwater_protocol::{Uuid, messages as wire};
 
-/// `metadata.max.age.ms`
+/// The client's `metadata.max.age.ms`.
 const METADATA_AGE_MAX: Time = 1000 * MILLI;
-/// How much longer than other requests a join may take, because it waits for the others.
+/// The time by which the timeout of a JoinGroup request exceeds that of other requests, because a join waits
+/// for the other members.
 const JOIN_PATIENCE: Time = 3000 * MILLI;
 
-/// The topics of these clients in an image.
+/// Extracts the topics of the group-member workload from a metadata image.
 pub(crate) fn topics_of(image: &MetadataImage) -> Option<Topics> {
     Topics::new(TOPIC, image.topics().map(|topic| (&*topic.name, Uuid(topic.id.0), topic.partition_count())))
 }
 
+/// A simulated client that sends the requests of one actor of the group-member workload, and passes the replies
+/// back to the actor.
 #[derive(Debug)]
 pub(crate) struct Carrier {
     pub(super) contact: Contact,
     actor: Actor,
     topics: Option<Topics>,
     refresh_at: Time,
-    /// The node that it asks until a request fails.
+    /// The cached group coordinator: its node and its partition of the offsets topic. Cleared when a request
+    /// fails.
     coordinator: Option<(Place, PartitionIndex)>,
     asked: Option<u64>,
-    /// The end of its rest, or of its patience.
+    /// The time of the client's next action: the end of its pause, or the deadline of its in-flight request.
     until: Time,
 }
 
@@ -56,7 +61,7 @@ impl Carrier {
         let now = env.right_clock().mono;
         let change = match self.actor.next(&mut View { ledger: &mut env.truth.migrants, topics, now }) {
             None => {
-                env.trace.tell(env.now, format_args!("client {}", self.contact.place), "dies for good");
+                env.trace.tell(env.now, format_args!("client {}", self.contact.place), "dies permanently");
                 return self.until = Time::MAX;
             }
             Some(Ask::Group(group_id, request)) => return self.send(env, group_id, request),
@@ -73,7 +78,8 @@ impl Carrier {
         self.contact.alarm(env, time);
     }
 
-    /// These nodes forward nothing, so it asks them all.
+    /// Sends an administrative request to all nodes, because the direct driver's nodes do not forward requests
+    /// to the controller.
     fn ask_controller(&mut self, env: &mut Env, request: &AdminRequest) {
         for node in 0..env.disks.len() {
             self.contact.ask(env, node as Place, Request::Admin(Box::new(request.clone())));
@@ -94,7 +100,8 @@ impl Carrier {
 
     fn told(&mut self, env: &mut Env, reply: Option<GroupReply>) {
         env.trace.tell(env.now, format_args!("client {}", self.contact.place), format_args!("{reply:?}"));
-        // A whole node creates the internal topics of a topology itself.
+        // A full node would create the missing internal topics of a streams topology itself, so the client does
+        // it here.
         if let Some(GroupReply::StreamsHeartbeat(answer)) = &reply
             && !answer.missing.is_empty()
         {
@@ -102,7 +109,7 @@ impl Carrier {
             self.ask_controller(env, &AdminRequest::CreateTopics(request));
         }
         let (topics, now) =
-            (self.topics.as_ref().expect("it had them when it asked"), env.right_clock().mono);
+            (self.topics.as_ref().expect("the topics were known when the request was sent"), env.right_clock().mono);
         let code = self.actor.told(&mut View { ledger: &mut env.truth.migrants, topics, now }, reply);
         if code.is_error() {
             self.coordinator = None;

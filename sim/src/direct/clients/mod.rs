@@ -1,4 +1,5 @@
-//! Any of the simulated clients.
+//! The simulated clients of the direct driver. [`SimClient`] dispatches timers, responses and disconnects to
+//! each kind of client.
 
 pub(super) mod archivist;
 pub(super) mod consumer;
@@ -26,7 +27,7 @@ use registrant::Registrant;
 use sharer::Sharer;
 use transactor::Transactor;
 
-/// A client of a run.
+/// A simulated client of any kind.
 #[derive(Debug)]
 pub(crate) enum Client {
     Producer(Producer),
@@ -38,7 +39,7 @@ pub(crate) enum Client {
     Migrant(migrant::Carrier),
     Registrant(Registrant),
     Archivist(Archivist),
-    /// It has died without a word, and never comes back.
+    /// A client that was killed. It notified no broker, never restarts, and ignores all events.
     Dead(Contact),
 }
 
@@ -58,7 +59,7 @@ impl Client {
         }
     }
 
-    /// The client looks at its clock.
+    /// Handles the client's timer: checks timeouts and sends the requests that are due.
     pub(crate) fn awake(&mut self, env: &mut Env) {
         match self {
             Self::Producer(client) => client.awake(env),
@@ -74,7 +75,7 @@ impl Client {
         }
     }
 
-    /// An answer arrives.
+    /// Handles the response to the client's request `id`.
     pub(crate) fn answered(&mut self, env: &mut Env, id: u64, response: Response) {
         match self {
             Self::Producer(client) => client.answered(env, id, response),
@@ -90,7 +91,7 @@ impl Client {
         }
     }
 
-    /// A connection to a node broke, with every request on it.
+    /// Handles a broken connection to `node`, which loses all requests in flight on that connection.
     pub(crate) fn reset(&mut self, env: &mut Env, node: Place) {
         match self {
             Self::Producer(client) => client.reset(env, node),
@@ -106,7 +107,8 @@ impl Client {
         }
     }
 
-    /// Faults are over: begin nothing new, finish what was begun.
+    /// Notifies the client that the faults have ended, so that it starts no new work and finishes its pending
+    /// work.
     pub(crate) const fn settle_down(&mut self) {
         match self {
             Self::Producer(client) => client.stop(),

@@ -1,5 +1,5 @@
-//! A simulated operator: makes and deletes topics, adds partitions, changes settings, moves leaders while everything
-//! runs.
+//! A simulated operator, which creates and deletes topics, adds partitions, changes settings and moves leaders
+//! while the workload runs.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use super::reshape::Reshaper;
@@ -14,33 +14,36 @@ use highwater_protocol::messages as wire;
 
 const TICK: Time = 100 * MILLI;
 
-/// The types of resources and operations of IncrementalAlterConfigs (KIP-339).
+/// The resource type of a topic in IncrementalAlterConfigs (KIP-339).
 const TOPIC_RESOURCE: i8 = 2;
+/// The SET operation of IncrementalAlterConfigs (KIP-339).
 const SET: i8 = 0;
 
-/// One client that administers.
+/// A simulated admin client that creates the run's topics and then makes random changes to the cluster.
 #[derive(Debug)]
 pub(crate) struct Operator {
     contact: Contact,
-    /// What is still to be done first, in order.
+    /// The remaining setup requests, in reverse order. They must succeed before the operator sends anything
+    /// else.
     setup: Vec<AdminRequest>,
     waiting: Option<(u64, Time)>,
-    /// What was asked for last, if it changes the cluster's shape.
+    /// The most recent request, if it came from `reshaper`, which must be informed of the response.
     reshaping: Option<AdminRequest>,
     reshaper: Reshaper,
-    /// Whom to ask next.
+    /// The node that receives the next request, because the operator believes it to be the active controller.
     controller: Place,
-    /// Of a thousand looks at the clock, so many lead to a request of its own.
+    /// The probability, in permille, that a timer tick creates, deletes, grows or reconfigures a scratch topic.
     churn_permille: u32,
-    /// So many to the move of a leader.
+    /// The probability, in permille, that a timer tick starts a leader move.
     leader_moves_permille: u32,
-    /// What is to be asked one right after the other, the last first.
+    /// The remaining requests of a leader move, in reverse order. Each is sent as soon as the previous one
+    /// succeeds.
     moves: Vec<AdminRequest>,
     topics_made: u64,
     is_stopping: bool,
 }
 
-/// A request for one topic.
+/// Builds a request that creates one topic.
 pub(crate) fn create(
     name: &str,
     partitions: i32,
@@ -65,7 +68,7 @@ pub(crate) fn create(
     })
 }
 
-/// A request to delete a topic.
+/// Builds a request that deletes a topic.
 pub(crate) fn delete(topic: &str) -> AdminRequest {
     AdminRequest::DeleteTopics(wire::DeleteTopicsRequest {
         topics: vec![wire::DeleteTopicState { name: Some(topic.to_owned()), ..Default::default() }],
@@ -74,7 +77,7 @@ pub(crate) fn delete(topic: &str) -> AdminRequest {
     })
 }
 
-/// A request to set some of a topic's settings.
+/// Builds a request that sets the given settings of a topic.
 pub(crate) fn set_all(topic: &str, settings: &[(&str, &str)]) -> AdminRequest {
     let config = |&(name, value): &(&str, &str)| wire::IncrementalAlterConfigsRequestAlterableConfig {
         name: name.to_owned(),
@@ -92,7 +95,8 @@ pub(crate) fn set_all(topic: &str, settings: &[(&str, &str)]) -> AdminRequest {
     })
 }
 
-/// A request to put a partition on these nodes, the preferred leader first, or back to where it was (KIP-455).
+/// Builds a request that reassigns a partition to `replicas`, with the preferred leader first. `None` cancels a
+/// running reassignment (KIP-455).
 pub(crate) fn reassign(topic: &str, index: PartitionIndex, replicas: Option<&[BrokerId]>) -> AdminRequest {
     let partition = wire::ReassignablePartition {
         partition_index: index.0,
@@ -106,12 +110,13 @@ pub(crate) fn reassign(topic: &str, index: PartitionIndex, replicas: Option<&[Br
     })
 }
 
-/// A request to let a partition's first replica lead (KIP-460).
+/// Builds a request that elects a partition's preferred replica as its leader (KIP-460).
 pub(crate) fn elect_preferred(topic: &str, index: PartitionIndex) -> AdminRequest {
     elect(topic, index, 0)
 }
 
-/// A request to let one lead that may lack records, where nobody else can (KIP-460).
+/// Builds a request for an unclean election, which may elect a replica that lacks records if no other is
+/// available (KIP-460).
 pub(crate) fn elect_unclean(topic: &str, index: PartitionIndex) -> AdminRequest {
     elect(topic, index, 1)
 }
@@ -127,7 +132,7 @@ fn elect(topic: &str, index: PartitionIndex, election_type: i8) -> AdminRequest 
 }
 
 impl Operator {
-    /// An operator who first does `setup` in order.
+    /// Creates an operator that first sends the `setup` requests in order.
     pub(crate) fn new(
         contact: Contact,
         mut setup: Vec<AdminRequest>,
@@ -155,17 +160,17 @@ impl Operator {
         &mut self.contact
     }
 
-    /// Nothing new from here on.
+    /// Stops starting new changes. The operator still completes the changes in progress.
     pub(crate) const fn stop(&mut self) {
         self.is_stopping = true;
     }
 
-    /// Whether everything asked was answered.
+    /// Whether the setup is complete, no request is in flight, and no voter change is half done.
     pub(crate) fn is_settled(&self) -> bool {
         self.waiting.is_none() && self.setup.is_empty() && self.reshaper.is_done()
     }
 
-    /// A connection broke; what was asked on it times out.
+    /// Handles a broken connection to `node`. The requests in flight on it will time out.
     pub(crate) fn reset(&mut self, node: Place) {
         self.contact.reconnect(node);
     }
@@ -202,7 +207,7 @@ impl Operator {
             if let Some(AdminRequest::RemoveVoter(voter)) = self.reshaping
                 && self.contact.rng.happens(300)
             {
-                // A second operator does not wait for the first.
+                // Simulate a second operator who does not wait for the first one's response.
                 self.contact.ask(
                     env,
                     self.controller,
@@ -212,7 +217,8 @@ impl Operator {
         }
     }
 
-    /// The next change of the cluster's shape, or the end of one that was begun.
+    /// Returns the next change of replicas, leaders, partitions or voters, if any. Once the operator is
+    /// stopping, returns only the request that completes a half-done change.
     fn plan_reshaping(&mut self, env: &mut Env) -> Option<AdminRequest> {
         if self.is_stopping {
             return self.reshaper.finish();
@@ -225,8 +231,8 @@ impl Operator {
         self.reshaper.plan(&mut self.contact.rng, &image)
     }
 
-    /// Moves a leader of the producers' topic to another replica and back: two elections within a round trip or two, and
-    /// nobody has died.
+    /// Sometimes queues the requests that move a leader of the main topic to another replica and back. That
+    /// causes two elections within a few round trips, without any node failure.
     fn plan_move(&mut self, env: &mut Env) {
         let permille = self.leader_moves_permille;
         if self.is_stopping || permille == 0 || !self.contact.rng.happens(permille) {
@@ -290,7 +296,8 @@ impl Operator {
                         self.moves.clear();
                         self.controller = self.contact.any_node();
                     }
-                    // a first answer may have been lost: it is there
+                    // `TopicAlreadyExists` counts as success, because the response to an earlier attempt may
+                    // have been lost.
                     ErrorCode::None | ErrorCode::TopicAlreadyExists => {
                         env.totals.admin += 1;
                         self.setup.pop();
@@ -299,7 +306,7 @@ impl Operator {
                         }
                     }
                     _ if self.setup.is_empty() => {}
-                    // too few brokers yet
+                    // Too few brokers have registered yet, so retry.
                     _ => self.controller = self.contact.any_node(),
                 }
             }

@@ -1,4 +1,5 @@
-//! A simulated producer: up to five batches of each partition under way, sent again until they are answered.
+//! A simulated producer, which has up to five batches in flight per partition and retries each batch until it
+//! is acknowledged.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use crate::direct::env::Env;
@@ -14,48 +15,53 @@ use highwater_core::replica::{Acks, ProduceError, Produced};
 use highwater_core::sorted::SortedMap;
 use std::collections::VecDeque;
 
-/// `max.in.flight.requests.per.connection`, for which idempotence keeps the order.
+/// The producer's `max.in.flight.requests.per.connection`: the highest value at which idempotence preserves
+/// order.
 const IN_FLIGHT_MAX: u64 = 5;
 
-/// `retry.backoff.ms`
+/// The producer's `retry.backoff.ms`.
 const BACKOFF: Time = 50 * MILLI;
 
-/// What kind of producer it is.
+/// The idempotence and acks settings of a simulated producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kind {
     pub(crate) is_idempotent: bool,
     pub(crate) acks: Acks,
 }
 
+/// A batch that the producer has created and that is not acknowledged yet.
 #[derive(Debug)]
 struct Outgoing {
     batch: ValidBatch,
     value: u64,
-    /// Its place among the batches of its partition.
+    /// The batch's zero-based number among the batches that this producer session created for the partition.
     number: u64,
-    /// The request that is under way, since when, and to whom.
+    /// The in-flight request that carries this batch: its id, send time and destination node. `None` if the
+    /// batch waits to be sent.
     request: Option<(u64, Time, Place)>,
 }
 
-/// The batches of one partition, in their order.
+/// A producer's unacknowledged batches for one partition, in sequence order.
 #[derive(Debug, Default)]
 struct PartitionQueue {
     next_sequence: Sequence,
-    /// How many batches were begun.
+    /// The number of batches created for the partition in this producer session.
     begun: u64,
     outgoing: VecDeque<Outgoing>,
-    /// After a failure nothing leaves before this, and not before all that is under way is settled.
+    /// The end of the backoff after a failure. No batch is sent before this time, or while requests of the
+    /// partition are still in flight.
     retry_at: Option<Time>,
 }
 
 impl PartitionQueue {
-    /// Brokers remember five batches of a producer: none may be begun that is further away from the oldest unanswered.
+    /// Whether the producer must not create another batch. Brokers remember only five batches per producer, so
+    /// a new batch must be within five of the oldest unacknowledged batch.
     fn is_full(&self) -> bool {
         self.outgoing.front().is_some_and(|oldest| self.begun - oldest.number >= IN_FLIGHT_MAX)
     }
 }
 
-/// A producer over the partitions of some topics.
+/// A simulated producer that writes to random partitions of the given topics.
 #[derive(Debug)]
 pub(crate) struct Producer {
     contact: Contact,
@@ -64,7 +70,7 @@ pub(crate) struct Producer {
     pace: Time,
     id: ProducerId,
     lanes: SortedMap<TopicPartition, PartitionQueue>,
-    /// Requests by number.
+    /// The partition of each in-flight produce request, by request id.
     waiting: SortedMap<u64, TopicPartition>,
     is_stopping: bool,
 }
@@ -83,17 +89,17 @@ impl Producer {
         }
     }
 
-    /// Sends nothing new from here on.
+    /// Stops creating new batches. Pending batches are still retried.
     pub(crate) const fn stop(&mut self) {
         self.is_stopping = true;
     }
 
-    /// Whether every batch was answered.
+    /// Whether the producer has no unacknowledged batches.
     pub(crate) fn is_settled(&self) -> bool {
         self.lanes.values().all(|lane| lane.outgoing.is_empty())
     }
 
-    /// What it waits for, for people.
+    /// Describes the oldest unacknowledged batch of each partition, for violation messages.
     pub(crate) fn waits_for(&self, truth: &Truth) -> String {
         let lane = |(partition, lane): (&TopicPartition, &PartitionQueue)| {
             let oldest = lane.outgoing.front()?;
@@ -125,7 +131,7 @@ impl Producer {
         self.contact.alarm(env, self.pace / 2 + jitter);
     }
 
-    /// Begins a new batch for some partition.
+    /// Creates a batch for a random partition and tries to send it.
     fn begin(&mut self, env: &mut Env) {
         let Some(image) = self.contact.image() else { return self.contact.refresh(env) };
         let pick = self.contact.rng.clone().next_u64();
@@ -163,7 +169,8 @@ impl Producer {
         self.push(env, partition);
     }
 
-    /// Sends what may leave now.
+    /// Sends the partition's unsent batches to its leader, unless a backoff or a request in flight to another
+    /// node prevents that.
     fn push(&mut self, env: &mut Env, partition: TopicPartition) {
         let Some(lane) = self.lanes.get_mut(&partition) else { return };
         if let Some(at) = lane.retry_at {
@@ -178,7 +185,7 @@ impl Producer {
         }
         let Some((leader, _)) = self.contact.leader(partition) else {
             if self.contact.image().is_some_and(|image| image.topic_by_id(partition.topic_id).is_none()) {
-                // the topic is gone for good: an id is never given again
+                // The topic was deleted permanently, because a topic id is never reused.
                 self.lanes.remove(&partition);
                 return;
             }
@@ -186,7 +193,7 @@ impl Producer {
         };
         let is_elsewhere = |outgoing: &Outgoing| outgoing.request.is_some_and(|(_, _, to)| to != leader);
         if lane.outgoing.iter().any(is_elsewhere) {
-            return; // what is under way to another leader comes first: a new one would take a later sequence for the first
+            return; // Wait for the old leader's responses, or the new leader could accept a later sequence number first.
         }
         for outgoing in &mut lane.outgoing {
             if outgoing.request.is_none() {
@@ -199,7 +206,7 @@ impl Producer {
         }
     }
 
-    /// Gives up connections on which something was not answered in time.
+    /// Drops the connection on which a produce request for `partition` has timed out, if there is one.
     fn expire(&mut self, env: &mut Env, partition: TopicPartition) {
         let Some(lane) = self.lanes.get(&partition) else { return };
         let late = |outgoing: &Outgoing| {
@@ -211,7 +218,8 @@ impl Producer {
         }
     }
 
-    /// A connection broke: every request on it may or may not have arrived.
+    /// Handles a broken connection to `node`, by queueing its in-flight batches for a retry. Each of them may
+    /// or may not have been appended.
     pub(crate) fn reset(&mut self, env: &mut Env, node: Place) {
         self.contact.reconnect(node);
         for lane in self.lanes.values_mut() {
@@ -245,7 +253,7 @@ impl Producer {
         let place = lane.outgoing.iter().position(|outgoing| outgoing.request.is_some_and(|(r, ..)| r == id));
         let Some(outgoing) = place.and_then(|place| lane.outgoing.remove(place)) else { return };
         if self.kind.is_idempotent && self.contact.rng.happens(10) {
-            // A retry by old metadata, perhaps to a deposed leader. Nobody waits for its answer.
+            // Simulate a retry based on stale metadata, possibly to a deposed leader. Its response is ignored.
             let (to, batch) = (self.contact.any_node(), outgoing.batch.clone());
             self.contact.ask(env, to, Request::Produce { partition, batch, acks: self.kind.acks });
         }
@@ -263,7 +271,8 @@ impl Producer {
         let by = refused.and_then(|outgoing| outgoing.request.take()).map(|(_, _, to)| to);
         lane.retry_at = Some(env.now + BACKOFF);
         match error.code {
-            // those behind a lost one are out of order until it has arrived; the first of all cannot be
+            // Batches after a lost batch are out of order until it arrives, but the oldest pending batch must
+            // never be.
             ErrorCode::OutOfOrderSequenceNumber if is_first => self.begin_session(env, partition, by, error),
             ErrorCode::InvalidProducerEpoch | ErrorCode::UnknownProducerId => {
                 self.begin_session(env, partition, by, error);
@@ -273,7 +282,8 @@ impl Producer {
         }
     }
 
-    /// The broker refuses what this session sends: all of it is given up, and a new session begins.
+    /// Drops all pending batches and the producer id, because a broker has rejected this producer session.
+    /// Reports a violation of O3 if the rejection was unjustified.
     fn begin_session(
         &mut self,
         env: &mut Env,
@@ -282,19 +292,20 @@ impl Producer {
         error: &ProduceError,
     ) {
         if env.trace.is_recording() {
-            let what = format!("a batch for {} is refused: {}", env.truth.name_of(partition), error.message);
+            let what = format!("a batch for {} is rejected: {}", env.truth.name_of(partition), error.message);
             env.trace.tell(env.now, format_args!("client {}", self.contact.place), what);
         }
         let is_excused =
             env.truth.partition(partition).is_none_or(|known| known.is_excused || known.may_forget(self.id));
-        // A producer that is not known yet may begin anywhere (KIP-360): if its first batch is refused for want of
-        // replicas and its second is not, the first cannot follow any more (KAFKA-14359).
+        // An unknown producer may start at any sequence number (KIP-360). If its first batch is rejected for
+        // lack of replicas and its second is accepted, the first can never be appended (KAFKA-14359).
         let lane = self.lanes.get(&partition);
         let is_first = lane.is_none_or(|lane| lane.outgoing.front().is_none_or(|oldest| oldest.number == 0));
-        // One that was replaced and has not heard of it lacks what the next leader took.
+        // A deposed leader that does not know of its replacement yet lacks the batches that the new leader
+        // accepted.
         let leads = by.is_some_and(|by| env.truth.newest_leader(partition) == Some(broker_of(by as usize)));
         if !is_excused && !is_first && leads {
-            let what = format!("a producer's next batch is refused: {:?} {}", error.code, error.message);
+            let what = format!("a producer's next batch is rejected: {:?} {}", error.code, error.message);
             env.truth.complain("O3", what);
         }
         self.id = ProducerId::NONE;
@@ -304,7 +315,7 @@ impl Producer {
 }
 
 impl crate::direct::oracles::truth::Truth {
-    /// A producer was told that its batch is committed at an offset (O1).
+    /// Checks that a batch that was acknowledged at offset `base` is committed at that offset (O1).
     pub(crate) fn acked(&mut self, partition: TopicPartition, base: Offset, value: u64) {
         let Some(known) = self.partition(partition) else { return };
         let verdict = match known.committed_at(base) {

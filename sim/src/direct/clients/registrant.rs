@@ -1,4 +1,4 @@
-//! Carries the requests of a client of the schema registry to the nodes.
+//! Connects the schema registry workload that both drivers share to the direct driver's network.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use crate::direct::env::Env;
@@ -8,16 +8,19 @@ use crate::direct::node::schemas::PARTITION;
 use crate::direct::queue::{MILLI, Time};
 use crate::shared::schemas::{Actor, Answer, Call};
 
-/// Of a thousand requests, so many go to any node. That may be a deposed leader.
+/// The probability, in permille, that a request goes to a random node, which may be a deposed leader, instead
+/// of the known leader.
 const ANY_NODE_PERMILLE: u32 = 150;
 
+/// A simulated client that sends the calls of one actor of the schema registry workload, and passes the replies
+/// back to the actor.
 #[derive(Debug)]
 pub(crate) struct Registrant {
     pub(super) contact: Contact,
     actor: Actor,
-    /// The request on its way: its number, and its node.
+    /// The in-flight request, if any: its id, its destination node and the call that it carries.
     asked: Option<(u64, Place, Call)>,
-    /// The end of its rest, or of its patience.
+    /// The time of the client's next action: the end of its pause, or the deadline of its in-flight request.
     until: Time,
 }
 
@@ -67,7 +70,7 @@ impl Registrant {
                     self.told(env, call, Some(&answer));
                 }
             }
-            _ => unreachable!("it asks for nothing else"),
+            _ => unreachable!("the client sends no other requests"),
         }
     }
 

@@ -1,5 +1,6 @@
-//! What an operator does to the shape of a cluster while everything runs: where replicas lie, who leads, how many
-//! partitions there are, who votes. One request at a time; the [`Operator`](super::operator) sends it.
+//! Plans the changes that the simulated operator makes to the cluster's shape while the workload runs: replica
+//! assignments, leaders, partition counts and quorum voters. The [operator](super::operator) sends the requests
+//! one at a time.
 
 use super::member::OFFSETS_TOPIC;
 use super::operator::{elect_preferred, elect_unclean, reassign};
@@ -15,45 +16,48 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
 
-/// Of a thousand looks at the clock, so many lead to a request.
+/// The probability, in permille, that a timer tick of the operator produces a reshaping request.
 const PERMILLE: u32 = 250;
 
-/// Of a thousand moves of a partition, so many are given up half way (KIP-455).
+/// The probability, in permille, that a replica move is a request to cancel a running reassignment instead
+/// (KIP-455).
 const CANCELLED_PERMILLE: u32 = 150;
 
-/// No topic grows beyond that.
+/// The partition count beyond which no partitions are added to the topic.
 const PARTITIONS_MAX: i32 = 12;
 
-/// What is changed, and what is half done.
+/// Chooses random changes to replicas, leaders, partition counts and voters, and tracks a half-done voter
+/// change.
 #[derive(Debug)]
 pub(crate) struct Reshaper {
     kinds: Vec<Reshape>,
-    /// Of a thousand looks at the clock, so many add a partition to the producers' topic.
+    /// The probability, in permille, that a timer tick adds a partition to the main topic.
     partitions_permille: u32,
     nodes: usize,
-    /// Who may have no vote: it is to have one again before another loses its own.
+    /// The node that may currently be removed from the quorum's voters. It must be added back before another
+    /// voter is removed.
     absent: Option<BrokerId>,
-    /// Whose new disk has a vote.
+    /// The nodes that were successfully added back as voters, so that their current disk holds the vote.
     replaced: SortedSet<BrokerId>,
 }
 
 impl Reshaper {
-    /// Does these things to a cluster of so many nodes.
+    /// Creates a planner that makes the given kinds of changes to a cluster of `nodes` nodes.
     pub(crate) const fn new(kinds: Vec<Reshape>, partitions_permille: u32, nodes: usize) -> Self {
         Self { kinds, partitions_permille, nodes, absent: None, replaced: SortedSet::new() }
     }
 
-    /// Whether it never does anything.
+    /// Whether the planner is configured to make no changes at all.
     pub(crate) const fn is_idle(&self) -> bool {
         self.kinds.is_empty() && self.partitions_permille == 0
     }
 
-    /// Whether nothing is half done.
+    /// Whether no removed voter is waiting to be added back.
     pub(crate) const fn is_done(&self) -> bool {
         self.absent.is_none()
     }
 
-    /// What is to be asked next, if anything.
+    /// Randomly chooses the next request, or returns `None` to do nothing in this timer tick.
     pub(crate) fn plan(&mut self, rng: &mut Rng, image: &MetadataImage) -> Option<AdminRequest> {
         if self.partitions_permille > 0 && rng.happens(self.partitions_permille) {
             return add_partition(image);
@@ -77,12 +81,12 @@ impl Reshaper {
         }
     }
 
-    /// What must not stay half done.
+    /// Returns the request that adds the removed voter back, or `None` if no voter change is half done.
     pub(crate) fn finish(&self) -> Option<AdminRequest> {
         self.absent.map(AdminRequest::AddVoter)
     }
 
-    /// A request was answered.
+    /// Handles the result of a planned request. A successful `AddVoter` completes the voter change.
     pub(crate) fn answered(&mut self, request: &AdminRequest, code: ErrorCode) {
         if matches!(request, AdminRequest::AddVoter(_))
             && matches!(code, ErrorCode::None | ErrorCode::DuplicateVoter)
@@ -92,7 +96,8 @@ impl Reshaper {
         }
     }
 
-    /// To two or three drawn nodes, or back to where it was.
+    /// Returns a request that reassigns a random partition to two or three random nodes, or cancels its
+    /// reassignment.
     fn move_replicas(&self, rng: &mut Rng, image: &MetadataImage) -> Option<AdminRequest> {
         let (topic, index) = pick_partition(rng, image)?;
         if rng.happens(CANCELLED_PERMILLE) {
@@ -107,7 +112,8 @@ impl Reshaper {
         Some(reassign(topic, index, Some(&drawn)))
     }
 
-    /// The vote of a disk that is lost goes to the one that its node has now (KIP-853).
+    /// Returns the next request to replace the voter of a lost disk with the node's new disk: first a removal,
+    /// then an addition (KIP-853).
     fn replace_lost_voter(&mut self, image: &MetadataImage) -> Option<AdminRequest> {
         if let Some(absent) = self.absent {
             return Some(AdminRequest::AddVoter(absent));
@@ -119,7 +125,8 @@ impl Reshaper {
         Some(AdminRequest::RemoveVoter(id))
     }
 
-    /// Takes a vote away, or gives it back (KIP-853). The first may be carried out although nobody answers.
+    /// Returns a request that removes a random voter, or adds the removed voter back (KIP-853). A removal may
+    /// take effect even if its response never arrives.
     fn change_voters(&mut self, rng: &mut Rng) -> AdminRequest {
         if let Some(absent) = self.absent {
             return AdminRequest::AddVoter(absent);
@@ -130,7 +137,8 @@ impl Reshaper {
     }
 }
 
-/// A partition of the producers' topic or, now and then, one with a coordinator.
+/// Picks a random partition of the main topic or, occasionally, of the offsets topic, whose partitions host
+/// group coordinators.
 fn pick_partition(rng: &mut Rng, image: &MetadataImage) -> Option<(&'static str, PartitionIndex)> {
     let name = if rng.happens(250) { OFFSETS_TOPIC } else { TOPIC };
     let count = image.topic(name).map_or(0, |topic| topic.partition_count());

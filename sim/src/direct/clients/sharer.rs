@@ -1,4 +1,5 @@
-//! A simulated member of the share group: takes records, finishes with most of them, gives some back, renews some, and forgets a few.
+//! A simulated member of the share group. It acquires records and accepts most of them, but also releases,
+//! rejects or renews some, and never acknowledges a few.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use crate::direct::env::Env;
@@ -14,20 +15,21 @@ use highwater_core::share::{Acknowledgement, Acquired, Kind};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 
-/// How often a member looks at its clock.
+/// The interval of the member's timer.
 const TICK: Time = 20 * MILLI;
 
-/// The most records that it takes at once.
+/// The maximum number of records that the member requests in one fetch.
 const RECORDS_MAX: u64 = 200;
 
-/// Records that a member has, and what becomes of them.
+/// A range of records that the member has acquired, with the acknowledgement type that it will send for them.
 #[derive(Clone, Copy, Debug)]
 struct Had {
     first: Offset,
     last: Offset,
     since: Instant,
     kind: Kind,
-    /// Who gave them.
+    /// The partition's leader and epoch when the records were delivered, or `None` if the delivering broker is
+    /// not known to have been the leader.
     ruler: Option<Reign>,
 }
 
@@ -41,28 +43,28 @@ impl Had {
     }
 }
 
-/// A request that is under way.
+/// A share request that was sent and has no response yet.
 #[derive(Debug)]
 struct Asked {
     id: u64,
     sent: Instant,
     since: Time,
-    /// Who led each partition then.
+    /// The true leader and epoch of each partition when the request was sent.
     reigns: SortedMap<TopicPartition, Reign>,
     said: SortedMap<TopicPartition, Vec<Had>>,
 }
 
-/// The session with one broker.
+/// A member's share session with one broker.
 #[derive(Debug, Default)]
 struct Session {
     epoch: i32,
     asked: Option<Asked>,
     held: SortedMap<TopicPartition, Vec<Had>>,
-    /// When it speaks again.
+    /// The earliest time at which the member sends the session's next request.
     at: Time,
 }
 
-/// A member.
+/// A simulated member of the share group, with one share session per partition leader.
 #[derive(Debug)]
 pub(crate) struct Sharer {
     contact: Contact,
@@ -79,12 +81,12 @@ impl Sharer {
         &mut self.contact
     }
 
-    /// From here on it finishes with everything.
+    /// Makes the member accept every record from now on.
     pub(crate) const fn settle_down(&mut self) {
         self.is_calm = true;
     }
 
-    /// A connection broke, and the session with it.
+    /// Handles a broken connection to `node`, which also ends the share session with that node.
     pub(crate) fn reset(&mut self, node: Place) {
         self.contact.reconnect(node);
         self.sessions.remove(&node);
@@ -117,7 +119,7 @@ impl Sharer {
             if env.now < asked.since + REQUEST_TIMEOUT {
                 return;
             }
-            // Whatever it said may count.
+            // The request timed out, but its acknowledgements may still have taken effect.
             *session = Session::default();
             self.contact.refresh(env);
         }
@@ -164,7 +166,7 @@ impl Sharer {
         let Some((broker, session)) = self.sessions.iter_mut().find(|(_, session)| is_answer(session)) else {
             return;
         };
-        let (broker, asked) = (*broker, session.asked.take().expect("it was asked"));
+        let (broker, asked) = (*broker, session.asked.take().expect("a request is in flight"));
         let Ok(shared) = result else {
             self.sessions.remove(&broker);
             return;
@@ -178,7 +180,7 @@ impl Sharer {
             broker: i32::from(broker) + 1,
             sent: asked.sent,
             received,
-            // A leader that was deposed and elected again meanwhile may know less than before.
+            // A leader that was deposed and re-elected in the meantime may have older state than before.
             reign: giver.and_then(|Giver { leader_epoch, number }| {
                 let reign = asked.reigns.get(&partition)?;
                 (reign.epoch == leader_epoch.0).then(|| reign.by(number))
@@ -206,7 +208,8 @@ impl Sharer {
         }
     }
 
-    /// Notes what came, and decides what becomes of it.
+    /// Reports newly acquired records to the oracles, splits them into random ranges, and chooses an
+    /// acknowledgement for each range.
     fn take(
         &mut self,
         env: &mut Env,
@@ -226,7 +229,7 @@ impl Sharer {
         if let Some(held) =
             self.sessions.get_mut(&broker).and_then(|session| session.held.get_mut(&partition))
         {
-            // A renewed lock may have run out before the answer left.
+            // A renewed lock may have expired before the broker sent this response.
             held.retain(|had| !overlap((partition, had.first, had.last), span));
         }
         let mut first = run.first;
@@ -246,11 +249,12 @@ impl Sharer {
         }
     }
 
-    /// Draws what the next request says of records.
+    /// Randomly chooses how to acknowledge a range of acquired records, and queues the acknowledgement for the
+    /// next request.
     fn decide(&mut self, broker: Place, partition: TopicPartition, had: Had) {
         let kind = match self.contact.rng.below(20) {
             _ if self.is_calm => Kind::Accept,
-            0 => return, // forgotten: its lock runs out
+            0 => return, // Never acknowledged, so the lock expires.
             1 | 2 => Kind::Release,
             3 => Kind::Reject,
             4..=8 => Kind::Renew,
@@ -263,7 +267,8 @@ impl Sharer {
     }
 }
 
-/// Neighbours are named one by one, or together with a kind for each record.
+/// Builds the acknowledgements for acquired ranges. With `should_merge`, adjacent ranges form one
+/// acknowledgement with a type per record; otherwise each range has its own.
 fn acknowledgements(held: &[Had], is_joined: bool) -> Vec<Acknowledgement> {
     let mut all: Vec<Acknowledgement> = Vec::new();
     for &Had { first, last, kind, .. } in held {
@@ -286,14 +291,14 @@ fn take_verdict(env: &mut Env, partition: TopicPartition, had: &Had, by: Exchang
             ErrorCode::None => {
                 env.totals.shared += u64::from(had.verdict().is_some());
                 let verdict = env.truth.shares.confirmed(at, had.since, by, had.verdict());
-                // A deleted record counts as finished, so anybody may say anything of it.
+                // A deleted record counts as finished, so any acknowledgement of it is valid.
                 if env.truth.partition(partition).is_none_or(|known| offset >= known.log_start.0) {
                     env.truth.judge("O32", verdict);
                 }
             }
-            // It was another's by then.
+            // Another member had acquired the record by then.
             ErrorCode::InvalidRecordState => env.truth.shares.refused(at, &by),
-            // It may count all the same.
+            // The acknowledgement may have taken effect despite the error.
             _ => {}
         }
     }

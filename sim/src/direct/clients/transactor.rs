@@ -1,4 +1,4 @@
-//! Carries the requests of a client of transactions to the nodes.
+//! Connects the transaction workload that both drivers share to the direct driver's network.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use crate::direct::env::Env;
@@ -9,13 +9,15 @@ use crate::direct::queue::{MILLI, Time};
 use crate::shared::transactions::{Actor, Ask, Step, Told, UNANSWERED, What};
 use highwater_protocol::ErrorCode;
 
+/// A simulated client that sends the requests of one actor of the transaction workload, and passes the
+/// responses back to the actor.
 #[derive(Debug)]
 pub(crate) struct Transactor {
     contact: Contact,
     actor: Actor,
-    /// The request on its way: its number, and its node.
+    /// The in-flight request, if any, with its id and destination node.
     asked: Option<(u64, Place, Ask)>,
-    /// The end of its rest, or of its patience.
+    /// The time of the client's next action: the end of its pause, or the deadline of its in-flight request.
     until: Time,
 }
 
@@ -86,7 +88,7 @@ impl Transactor {
                 produced.map(|at| Told::Offset(at.base_offset)).map_err(|error| error.code)
             }
             Response::Transactional(answer) => *answer,
-            _ => unreachable!("it asks for nothing else"),
+            _ => unreachable!("the client sends no other requests"),
         };
         if let Some((.., ask)) = self.asked.take_if(|(asked, ..)| *asked == id) {
             self.told(env, ask, answer);

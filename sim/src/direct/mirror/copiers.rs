@@ -1,4 +1,5 @@
-//! The copier of each node, and the link over which it asks the source.
+//! Runs the mirror's copier on each simulated node, and simulates the link over which the copier sends requests
+//! to the source cluster.
 
 use super::MIRROR;
 use super::source::Source;
@@ -19,10 +20,10 @@ use highwater_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataR
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// After this time a request without an answer has failed.
+/// The maximum time after which a request over a disconnected link fails.
 const REQUEST_TIME_MAX: Time = 2 * SECOND;
 
-/// The answer to a [`Request`], or why there is none.
+/// The source cluster's response to a copier's [`Request`], or the error that replaced it.
 #[derive(Debug)]
 enum Answer {
     Metadata(Result<MetadataResponse, SourceError>),
@@ -30,39 +31,41 @@ enum Answer {
     Fetch(BrokerId, Result<FetchResponse, SourceError>),
 }
 
-/// Where a request is.
+/// The progress of a copier's request to the source: `Outbound`, then `Waiting` if it is a fetch that finds no
+/// records, and finally `Inbound`.
 #[derive(Debug)]
 enum Leg {
-    /// On its way to the source.
+    /// The request is travelling to the source.
     Going(Request),
-    /// A fetch waits for records at this broker, until this time.
+    /// The fetch waits for records at the given source broker, until the given deadline.
     Waiting(BrokerId, Time),
-    /// Its answer is on the way back.
+    /// The response is travelling back to the copier.
     Coming(Answer),
 }
 
-/// The copier of one process.
+/// The mirror copier of one process incarnation, with its in-flight requests.
 #[derive(Debug)]
 struct Running {
     life: u32,
     copier: Copier,
-    /// The metadata that it has its partitions from.
+    /// The offset of the metadata image from which the copier's partitions were last assigned.
     assigned_at: Offset,
-    /// Its requests, each with the time of its next step.
+    /// The copier's in-flight requests, each with the time at which it advances to its next phase.
     requests: Vec<(Time, Leg)>,
 }
 
+/// The copiers of all nodes, and the state of their common link to the source cluster.
 #[derive(Debug)]
 pub(super) struct Copiers {
     rng: Rng,
     by_node: Vec<Option<Running>>,
-    /// Until when the link to the source is cut.
+    /// The time until which the link to the source is disconnected.
     cut_until: Time,
-    /// Of a thousand turns, so many cut it.
+    /// The probability, in permille per step, that the link to the source is disconnected.
     cuts_permille: u32,
 }
 
-/// The cells of a process, as its copier reaches them.
+/// Adapts the cells of one process to the interface through which the copier accesses the target's logs.
 struct ProcessLogs<'a>(RefCell<(&'a mut Cells, &'a mut Env)>);
 
 impl Logs for ProcessLogs<'_> {
@@ -118,7 +121,7 @@ impl Copiers {
             env.trace.tell(
                 env.now,
                 "source",
-                format_args!("is out of reach until {} ms", self.cut_until / MILLI),
+                format_args!("is unreachable until {} ms", self.cut_until / MILLI),
             );
         }
         for node in nodes.iter_mut().filter(|node| node.standing == Standing::Up) {
@@ -134,7 +137,8 @@ impl Copiers {
         }
     }
 
-    /// What the leaders report. Some are not heard.
+    /// Collects the copiers' reports, keeping the one with the newest leader epoch for each partition. Randomly
+    /// skips some nodes, to simulate lost reports.
     pub(super) fn reports(&mut self, env: &mut Env, nodes: &mut [Node]) -> Reports {
         let mut reports = Reports::new();
         for node in nodes.iter_mut().filter(|node| node.standing == Standing::Up) {
@@ -157,7 +161,8 @@ impl Copiers {
     }
 }
 
-/// The process's copier, with the partitions that its metadata give it.
+/// Creates the process's copier if necessary, and assigns it the partitions from the process's current
+/// metadata. Returns `None` if that metadata has no mirror yet.
 fn follow_metadata<'a>(
     slot: &'a mut Option<Running>,
     process: &Process,
@@ -180,7 +185,8 @@ fn follow_metadata<'a>(
 }
 
 impl Running {
-    /// Moves its requests on, takes their answers, and sends new ones.
+    /// Advances the in-flight requests that are due, passes arrived responses to the copier, and sends the
+    /// copier's new requests.
     fn work(&mut self, process: &mut Process, env: &mut Env, link: &mut Link<'_>) {
         let (time, now) = (env.now, env.clock());
         let logs = ProcessLogs(RefCell::new((&mut process.partitions.cells, env)));
@@ -204,7 +210,7 @@ impl Running {
     }
 }
 
-/// The way from one node to the source.
+/// The simulated network link from one node to the source cluster.
 struct Link<'a> {
     source: &'a mut Source,
     rng: &'a mut Rng,
@@ -213,17 +219,19 @@ struct Link<'a> {
 }
 
 impl Link<'_> {
-    /// Most messages take no longer than a turn. A few take long enough for an election.
+    /// Returns a random message delay. Most messages arrive by the next step, and a few take long enough for an
+    /// election to happen.
     fn delay(&mut self) -> Time {
         if self.rng.happens(20) { self.rng.below(600 * MILLI) } else { 0 }
     }
 
-    /// What comes back of an answer, and when.
+    /// Sends a response back over the link. Returns its arrival time, with the response or, if the link is
+    /// disconnected, an error.
     fn carry<T>(&mut self, now: Time, answer: T) -> (Time, Result<T, SourceError>) {
         if self.is_cut {
             return (
                 now + self.rng.below(REQUEST_TIME_MAX),
-                Err(SourceError::Unavailable("the source does not answer".to_owned())),
+                Err(SourceError::Unavailable("the source does not respond".to_owned())),
             );
         }
         (now + self.delay(), Ok(answer))

@@ -1,12 +1,14 @@
-//! A mirror in the direct driver: the real copier and plans, over the cells of the nodes, against a model of a source.
+//! Simulates a mirror in the direct driver: the production copier and planning code copy from a model of a
+//! source cluster into the nodes' cells.
 //!
 //! ```text
 //!  source ◀──requests── copiers ──changes──▶ leaders' cells ◀──batches── writers
 //!     └──catalog, ends──▶ operator ◀──reports──┘    operator ──records──▶ the active controller
 //! ```
 //!
-//! All parts take a turn every few milliseconds. The simulated logs have no gaps, so compaction and `--keep-longer` are left to
-//! whole nodes, and so are groups and the tasks of `node/mirror`.
+//! All components execute one step every few milliseconds. Simulated logs have no offset gaps, so only the
+//! full-node driver covers compaction and `--keep-longer`. It also covers groups and the tasks of
+//! `node/mirror`.
 
 mod copiers;
 mod operator;
@@ -28,20 +30,23 @@ use oracles::Oracles;
 use source::Source;
 use writers::Writers;
 
-/// The mirror's name, and its one topic.
+/// The name of the simulated mirror.
 const MIRROR: &str = "old";
+/// The name of the only topic that the mirror copies.
 pub(crate) const COPIED: &str = "copied";
 
-/// Tells the draws of the mirror from all others of a seed.
+/// Mixed into the seed to give the mirror a separate random stream.
 const DRAWS: u64 = 0x4d49_5252_4f52_0000;
 
-/// Whether a replica is the mirror's, and has copied records whose producers may have expired.
+/// Whether the cell is a replica of the mirrored topic whose first batch predates the run, so that the
+/// producers of the copied records may have expired.
 pub(crate) fn has_old_records(cell: &Cell) -> bool {
     let first = cell.log().batches().next();
     cell.id().topic_id == operator::ID && first.is_some_and(|it| it.header().max_timestamp.0 < WALL_MS_BEGIN)
 }
 
-/// Everything of a run that has to do with its mirror.
+/// All components of a run's mirror: the source cluster, the copiers, the operator, the target's producers and
+/// the oracles.
 #[derive(Debug)]
 pub(crate) struct Mirroring {
     rng: Rng,
@@ -51,7 +56,8 @@ pub(crate) struct Mirroring {
     writers: Writers,
     oracles: Oracles,
     faults_end: Time,
-    /// From now on the operator sends `promote` or `failover`. In most runs the faults go on meanwhile.
+    /// The time from which the operator sends `promote` or `failover`. In most runs, faults are still being
+    /// injected then.
     move_at: Time,
     fails_over: bool,
 }
@@ -75,7 +81,7 @@ impl Mirroring {
     pub(crate) fn take_turn(&mut self, env: &mut Env, nodes: &mut [Node]) {
         let is_moving = env.now >= self.move_at;
         let is_calm = env.now >= self.faults_end;
-        // The source's producers stop for a promotion. A failover does not wait for them.
+        // The source's producers stop before a promotion, but keep writing during a failover.
         if !is_moving || (self.fails_over && !is_calm) {
             self.source.work(env);
         } else {
@@ -100,19 +106,20 @@ impl Mirroring {
         env.queue.push(env.now + self.rng.within(MILLI, 20 * MILLI), Event::Mirror);
     }
 
-    /// A leader has acknowledged the batch of one of our producers.
+    /// Handles a leader's acknowledgement of a batch from one of the target's producers.
     pub(crate) fn acknowledged(&mut self, env: &mut Env, writer: usize, sequence: Sequence, offset: Offset) {
         self.writers.acknowledged(env, writer, sequence, offset);
     }
 
-    /// L13: the topic has moved, and has taken our producers' batches. Then all replicas are audited.
+    /// Checks that the cutover has completed and the topic has accepted all batches of the target's producers
+    /// (L13), and then audits all replicas.
     pub(crate) fn is_done(&self, env: &Env, nodes: &[Node]) -> Result<(), Complaint> {
         if !self.writers.are_done() {
             let copy =
                 env.truth.image.topic(COPIED).and_then(|topic| env.truth.image.mirrors().topic(topic.id));
             return Err((
                 "L13",
-                format!("our producers still wait; {copy:?}; {:?}", self.operator.waits_for),
+                format!("the target's producers are still waiting; {copy:?}; {:?}", self.operator.waits_for),
             ));
         }
         oracles::audit(env, nodes, &self.source, &self.writers.acked, self.fails_over)

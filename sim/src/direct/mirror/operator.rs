@@ -1,4 +1,5 @@
-//! The operator, and the active controller's work for the mirror. Each plan rests on a look that is a moment old.
+//! Simulates the mirror's operator and the active controller's work for the mirror. Each plan is based on a
+//! slightly stale observation of the source and the leaders.
 
 use super::source::{CLUSTER, Source};
 use super::{COPIED, MIRROR};
@@ -17,10 +18,10 @@ use highwater_mirror::plan::{self, Planned, Truncation};
 use highwater_mirror::promotion::SourceEnds;
 use highwater_mirror::status::{CopyState, Reports};
 
-/// The id of the topic here.
+/// The id of the mirrored topic in the target cluster.
 pub(super) const ID: TopicId = TopicId([0xc0; 16]);
 
-/// What the operator wants.
+/// The state that the operator is trying to reach: ongoing copying, a promotion or a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     Copy,
@@ -28,7 +29,8 @@ pub(super) enum Goal {
     FailOver,
 }
 
-/// What the controller has learned of the source and the leaders.
+/// A snapshot of the source's catalog and end offsets and of the leaders' reports, on which the controller
+/// bases its next plan.
 #[derive(Debug)]
 struct Look {
     catalog: Catalog,
@@ -40,10 +42,10 @@ struct Look {
 #[derive(Debug)]
 pub(super) struct Operator {
     rng: Rng,
-    /// The time of the next look, or of the plan that rests on the last one.
+    /// The time of the next observation or, if an observation is pending, of the plan that uses it.
     due_at: Time,
     look: Option<Look>,
-    /// What the last attempt of `promote` was told.
+    /// The reasons why the last `promote` attempt could not complete, for violation messages.
     pub(super) waits_for: Vec<String>,
 }
 
@@ -62,7 +64,8 @@ impl Operator {
         self.due_at = env.now + self.rng.below(age_max);
     }
 
-    /// Has a node plan that takes itself for the active controller.
+    /// If an observation is pending and its plan is due, plans and submits the next mirror command on a node
+    /// that believes it is the active controller.
     pub(super) fn act_if_due(&mut self, env: &mut Env, nodes: &mut [Node]) {
         let Some(look) = self.look.take_if(|_| env.now >= self.due_at) else { return };
         self.due_at = env.now + self.rng.within(10 * MILLI, 200 * MILLI);
@@ -74,7 +77,7 @@ impl Operator {
             let now = env.clock().wall;
             let planned =
                 process.meta.plan(|controller, context| self.plan(controller.latest(), context, &look, now));
-            // A refusal is met by another command later.
+            // Ignore a rejected command, because the operator sends another command later.
             let Some((command, Ok((records, notes)))) = planned else { return };
             if !records.is_empty() {
                 env.tell(format_args!("plans `{command}` for the mirror: {notes:?}"));
@@ -86,7 +89,7 @@ impl Operator {
         });
     }
 
-    /// The next command, and its plan.
+    /// Chooses the operator's next command, and returns the command's name and its plan.
     fn plan(
         &mut self,
         image: &MetadataImage,

@@ -1,4 +1,5 @@
-//! The oracles of the mirror (O77 to O81). They take the place of the ledger, which knows no log that is cut on purpose.
+//! The oracles of the mirror (O77 to O81). For the mirrored topic they replace the usual record of committed
+//! batches, which does not allow for logs that are truncated on purpose.
 
 use super::COPIED;
 use super::source::{BatchName, FIRST_ID, Source, name_of};
@@ -15,7 +16,8 @@ use highwater_mirror::status::{CopyState, Reports, Stop};
 
 #[derive(Debug, Default)]
 pub(super) struct Oracles {
-    /// For each cell: its newest epoch at the last look, and up to where its log is judged.
+    /// For each cell number, the cell's latest leader epoch at the last check, and the offset up to which its
+    /// log has been checked.
     cursors: SortedMap<u64, (LeaderEpoch, Offset)>,
 }
 
@@ -30,7 +32,7 @@ fn about(node: usize, cell: &Cell, why: &str) -> String {
 }
 
 impl Oracles {
-    /// Judges what the replicas have committed since the last look.
+    /// Checks the batches that each replica has committed since the previous check (O77, O78).
     pub(super) fn look(&mut self, env: &mut Env, nodes: &[Node], source: &Source) {
         for (node, cell) in cells(&env.truth.image, nodes) {
             let (epoch, end) =
@@ -42,7 +44,7 @@ impl Oracles {
             };
             env.truth
                 .judge("O77", check_copied(cell, source, from, end).map_err(|why| about(node, cell, &why)));
-            // Aborted transactions are looked at from the log's start, which takes long.
+            // The check of aborted transactions scans the log from its start, so run it only occasionally.
             if cell.replica().leader_epoch().is_some() && (from == Offset::ZERO || end.0 % 16 == 0) {
                 env.truth.judge("O78", check_committed_read(cell).map_err(|why| about(node, cell, &why)));
             }
@@ -50,7 +52,7 @@ impl Oracles {
     }
 }
 
-/// L13: a partition stops only for a true reason.
+/// Checks L13: each partition that has stopped copying reports a reason that is actually true.
 pub(super) fn judge_stops(env: &mut Env, nodes: &[Node], source: &Source, reports: &Reports) {
     for (node, cell) in cells(&env.truth.image, nodes) {
         let report =
@@ -74,7 +76,7 @@ pub(super) fn judge_stops(env: &mut Env, nodes: &[Node], source: &Source, report
     }
 }
 
-/// O77: each copied batch is one of the source, and follows the batch that it followed there.
+/// Checks O77: each copied batch existed at the source, and has the same predecessor as it had there.
 fn check_copied(cell: &Cell, source: &Source, from: Offset, end: Offset) -> Result<(), String> {
     let partition = cell.id().partition.0;
     let mut before: Option<&BatchHeader> = None;
@@ -83,7 +85,7 @@ fn check_copied(cell: &Cell, source: &Source, from: Offset, end: Offset) -> Resu
     for batch in headers.take_while(|batch| batch.next_offset() <= end && !is_promoted(batch.leader_epoch)) {
         let parent = source.parents.get(&name_of(partition, batch));
         let parent = parent.ok_or_else(|| format!("the source never had {batch:?}"))?;
-        // Nobody can compare what the source has deleted.
+        // The copier cannot compare batches that the source has deleted.
         let was_comparable = batch.base_offset > source.deleted_before[partition as usize];
         if was_comparable && before.is_some_and(|before| Some(before.crc) != *parent) {
             return Err(format!("{batch:?} follows {before:?}, which it never did at the source"));
@@ -93,12 +95,13 @@ fn check_copied(cell: &Cell, source: &Source, from: Offset, end: Offset) -> Resu
     Ok(())
 }
 
-/// O78: the last stable offset and the aborted transactions let a reader see exactly the batches that have a commit marker.
+/// Checks O78: with the last stable offset and the list of aborted transactions, a read-committed consumer sees
+/// exactly the transactional batches that have a commit marker.
 fn check_committed_read(cell: &Cell) -> Result<(), String> {
     let (replica, log) = (cell.replica(), cell.log());
     let stable = replica.last_stable_offset();
     if replica.next_offset() != log.end() || replica.producers_snapshot().is_none() {
-        return Ok(()); // the disk is behind the replica
+        return Ok(()); // The log on disk lags behind the replica's state.
     }
     let aborted = replica.producers().aborted().within(replica.log_start(), stable);
     let mut next_markers = SortedMap::new();
@@ -122,7 +125,7 @@ fn check_committed_read(cell: &Cell) -> Result<(), String> {
     Ok(())
 }
 
-/// What must hold of every replica once our producers are done.
+/// Checks the final state of every replica after the target's producers have finished (O78 to O81).
 pub(super) fn audit(
     env: &Env,
     nodes: &[Node],
@@ -138,13 +141,13 @@ pub(super) fn audit(
 
         let acked = Vec::from_iter(acked.iter().filter(|name| name.0 == partition));
         if let Some(missing) = acked.iter().find(|name| !held.contains(**name)) {
-            return complaint("O80", format!("{missing:?} was acknowledged, and is not there"));
+            return complaint("O80", format!("{missing:?} was acknowledged but is missing"));
         }
         let own = headers().filter(|it| is_promoted(it.leader_epoch) && !it.attributes.is_control()).count();
         if own != acked.len() {
             return complaint(
                 "O80",
-                format!("it has {own} batches of our producers, who wrote {}", acked.len()),
+                format!("it has {own} batches of the target's producers, which wrote {}", acked.len()),
             );
         }
         if replica.last_stable_offset() < replica.log_end() {

@@ -1,4 +1,5 @@
-//! A source with two brokers and one topic. It answers as Kafka does, and remembers every batch that it ever had.
+//! A model of the mirror's source cluster, with two brokers and one topic. It responds as Kafka does, and
+//! remembers every batch that it ever held, for the oracles.
 
 use super::COPIED;
 use crate::direct::env::{Env, WALL_MS_BEGIN};
@@ -17,37 +18,39 @@ use highwater_protocol::{ErrorCode, Uuid, messages as wire};
 
 pub(super) const CLUSTER: &str = "source";
 
-/// The id of its topic, until that is created anew.
+/// The id of the source's topic until the topic is first recreated.
 pub(super) const FIRST_ID: TopicId = TopicId([1; 16]);
 
-/// The producers from this id on are transactional. Those before it are idempotent.
+/// The lowest id of the source's transactional producers. Producers with lower ids are only idempotent.
 pub(super) const FIRST_TRANSACTIONAL: i64 = 2;
 const PRODUCERS: u64 = 4;
 const PARTITIONS_MAX: usize = 3;
 
-/// Kafka's time for the start of a log.
+/// The special ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
 
-/// Names a batch: its partition, offset and checksum. No two batches of a run have the same time, so none have the same bytes.
+/// Identifies a batch by its partition, base offset and checksum. All batches of the source have different
+/// timestamps, so no two have the same bytes.
 pub(super) type BatchName = (i32, Offset, u32);
 
 pub(super) const fn name_of(partition: i32, batch: &BatchHeader) -> BatchName {
     (partition, batch.base_offset, batch.crc)
 }
 
-/// A partition. All its batches are committed.
+/// The log of one partition of the source cluster. All its batches count as committed.
 #[derive(Debug)]
 pub(super) struct SourceLog {
     pub(super) start: Offset,
-    /// With those before the start, which nobody can fetch.
+    /// The partition's batches, including those before the log start offset, which can no longer be fetched.
     pub(super) batches: Vec<StampedBatch>,
     leader: BrokerId,
     epoch: LeaderEpoch,
-    /// A new leader tells no latest offset before this time (KIP-207).
+    /// The time before which a newly elected leader rejects requests for the latest offset (KIP-207).
     knows_end_at: Time,
 }
 
-/// A fetch session: the epoch of its next fetch, and its partitions with the start and end that were last told.
+/// A fetch session at the source: the epoch of its next fetch, and its partitions, each with the log start
+/// offset and high watermark that were last returned.
 #[derive(Debug, Default)]
 struct Session {
     epoch: i32,
@@ -55,6 +58,7 @@ struct Session {
     topic_id: Uuid,
 }
 
+/// The model of the source cluster.
 #[derive(Debug)]
 pub(super) struct Source {
     rng: Rng,
@@ -62,21 +66,23 @@ pub(super) struct Source {
     pub(super) logs: Vec<SourceLog>,
     sessions: SortedMap<(usize, BrokerId), Session>,
     keeps_sessions: bool,
-    /// Of a thousand turns, so many bring a fault.
+    /// The probability, in permille per step, of a fault at the source.
     faults_permille: u32,
-    /// The timestamp of its next batch.
+    /// The timestamp of the next batch that the source appends.
     time: i64,
-    /// Every batch that it ever had, with the checksum of the batch before it.
+    /// Maps every batch that the source ever held to the checksum of the preceding batch, or to `None` for the
+    /// first batch of a log.
     pub(super) parents: SortedMap<BatchName, Option<u32>>,
-    /// The batches that unclean elections have taken, or that went with their topic.
+    /// The batches that the source lost in unclean elections, or when its topic was recreated.
     pub(super) lost: SortedSet<BatchName>,
-    /// The largest start that each partition has had.
+    /// For each partition, the highest log start offset that it has ever had.
     pub(super) deleted_before: [Offset; PARTITIONS_MAX],
 }
 
 impl SourceLog {
     fn new(rng: &mut Rng) -> Self {
-        // Our epochs begin at 0, and reach a dozen or two.
+        // The target's leader epochs start at 0 and reach one or two dozen, so the source's may overlap them or
+        // be far higher.
         let epoch = LeaderEpoch(*rng.pick(&[0, 0, 1000]));
         Self { start: Offset::ZERO, batches: Vec::new(), leader: BrokerId(1), epoch, knows_end_at: 0 }
     }
@@ -89,7 +95,8 @@ impl SourceLog {
         self.batches.iter().rev().map(|batch| &batch.header).find(|batch| batch.producer_id == producer)
     }
 
-    /// The producers whose last batch is not the marker of its transaction.
+    /// Returns the transactional producers that have an open transaction: their last batch is not a transaction
+    /// marker.
     fn open_producers(&self) -> impl Iterator<Item = ProducerId> {
         let is_open = |id: &ProducerId| self.last_of(*id).is_some_and(|last| !last.attributes.is_control());
         (FIRST_TRANSACTIONAL..PRODUCERS as i64).map(ProducerId).filter(is_open)
@@ -124,7 +131,8 @@ impl SourceLog {
         } else if !(self.start..=self.end()).contains(&offset) {
             data.error_code = ErrorCode::OffsetOutOfRange;
         } else {
-            // Answers are short, and may end inside of a batch. Only the first batch always comes whole.
+            // Responses are small, and may end in the middle of a batch. Only the first batch is always
+            // complete.
             let first = self.batches.partition_point(|batch| batch.header.next_offset() <= offset);
             let batches = Vec::from_iter(self.batches[first..].iter().take(12).map(whole));
             let bytes_max =
@@ -138,7 +146,8 @@ impl SourceLog {
 }
 
 impl Source {
-    /// The producers of old records expire here as soon as their transactions have ended.
+    /// Creates a source with two empty partitions. With `has_old_records`, the timestamps are so old that the
+    /// producers expire at the target as soon as their transactions end.
     pub(super) fn new(mut rng: Rng, has_old_records: bool) -> Self {
         Self {
             id: FIRST_ID,
@@ -154,7 +163,7 @@ impl Source {
         }
     }
 
-    /// Its producers write, and now and then something goes wrong.
+    /// Executes one step of the source: may append a batch, and occasionally injects a fault.
     pub(super) fn work(&mut self, env: &mut Env) {
         let index = self.rng.below(self.logs.len() as u64) as usize;
         if self.rng.happens(400) {
@@ -184,13 +193,14 @@ impl Source {
                     self.lost.extend(log.batches.iter().map(|batch| name_of(index, &batch.header)));
                     *log = SourceLog::new(&mut self.rng);
                 }
-                "creates the topic anew".to_owned()
+                "recreates the topic".to_owned()
             }
         };
         env.trace.tell(env.now, "source", what);
     }
 
-    /// Its producers have stopped. Their open transactions time out, and leaders still move.
+    /// Executes one step of the source after its producers have stopped. Open transactions time out, and
+    /// leaders still change.
     pub(super) fn wind_down(&mut self, env: &mut Env) {
         let index = self.rng.below(self.logs.len() as u64) as usize;
         let open = self.logs[index].open_producers().next();
@@ -271,14 +281,16 @@ impl Source {
 
     pub(super) fn ends(&self) -> SourceEnds {
         let end = |log: &SourceLog| {
-            // The promotion asks only whether a transaction is open.
+            // A promotion only checks whether a transaction is open, so the exact last stable offset does not
+            // matter.
             let stable = log.end().plus(-(log.open_producers().count() as i64));
             SourceEnd { leader_epoch: log.epoch, end: log.end(), stable }
         };
         SourceEnds { id: self.id, partitions: self.logs.iter().map(end).collect() }
     }
 
-    /// Now and then a broker answers that has not heard of the last election.
+    /// Returns the source's metadata response. It occasionally has stale leader epochs, as from a broker that
+    /// has missed the last election.
     pub(super) fn metadata(&mut self) -> wire::MetadataResponse {
         let lag = i32::from(self.rng.happens(50));
         let partition = |(partition_index, log): (i32, &SourceLog)| wire::MetadataResponsePartition {
@@ -327,7 +339,8 @@ impl Source {
         wire::ListOffsetsResponse { topics, ..Default::default() }
     }
 
-    /// Takes a fetch of one of our nodes into its session (KIP-227).
+    /// Applies a target node's fetch request to its fetch session (KIP-227). `key` holds the target node and
+    /// the source broker.
     pub(super) fn begin_fetch(
         &mut self,
         key: (usize, BrokerId),
@@ -353,7 +366,8 @@ impl Source {
         Ok(())
     }
 
-    /// The answer to that fetch. Nothing while it may wait, and has neither records nor an error.
+    /// Builds the response to the fetch that `start_fetch` registered. Returns `None` if `can_wait` is set and
+    /// no partition has records, an error or a divergence to report.
     pub(super) fn finish_fetch(
         &mut self,
         key: (usize, BrokerId),

@@ -1,4 +1,5 @@
-//! Our idempotent producers. They have the ids of the source's, and knock before the topic is promoted.
+//! The idempotent producers that write to the mirrored topic in the target cluster. They reuse the producer ids
+//! of the source, and start trying to write before the topic is promoted.
 
 use super::COPIED;
 use super::source::{BatchName, FIRST_TRANSACTIONAL};
@@ -11,20 +12,21 @@ use highwater_core::batch::{Builder, Codec, ValidBatch};
 use highwater_core::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use highwater_core::time::Timestamp;
 
-/// How many batches each producer writes.
+/// The number of batches that each producer writes to each partition.
 const BATCHES: i32 = 12;
 const PAUSE: Time = 100 * MILLI;
 
-/// The id of an idempotent producer of the source, and that of a transactional one.
+/// The ids of the target's producers. They collide on purpose with an idempotent and a transactional producer
+/// of the source.
 const IDS: [ProducerId; 2] = [ProducerId(0), ProducerId(FIRST_TRANSACTIONAL)];
 
-/// One producer's work on one partition.
+/// The progress of one of the target's producers on one partition.
 #[derive(Debug)]
 struct Writer {
     partition: i32,
     id: ProducerId,
     sequence: Sequence,
-    /// When it sends its batch, for the first time or again.
+    /// The time at which the writer next sends a batch, either a new one or a retry.
     sends_at: Time,
 }
 
@@ -69,7 +71,7 @@ impl Writers {
 
     pub(super) fn acknowledged(&mut self, env: &mut Env, writer: usize, sequence: Sequence, offset: Offset) {
         let writer = &mut self.writers[writer];
-        // A batch that was sent again is answered again.
+        // Ignore duplicate acknowledgements, which resent batches cause.
         if writer.sequence == sequence {
             self.acked.push((writer.partition, offset, writer.batch().header().crc));
             writer.sequence = sequence.plus(1);
