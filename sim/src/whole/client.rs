@@ -1,5 +1,5 @@
-//! A simulated client: connections that it makes again when they break, whom it asks for what, and what all clients of
-//! a run share.
+//! The simulated Kafka client, which routes requests and reconnects after failures, and the state that all
+//! clients of a run share.
 
 use crate::shared::rng::Rng;
 use crate::whole::history::{History, PartitionKey};
@@ -21,31 +21,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Where every broker listens for clients.
+/// The port on which every broker listens for clients.
 pub const BROKER_PORT: u16 = 9092;
 
-/// The machine that all clients are on.
+/// The IP address of the simulated machine that runs all clients.
 pub const CLIENTS_HOST: &str = "10.0.1.1";
 
-/// The host of a node.
+/// Returns the IP address of the node with the given id.
 pub fn node_host(id: i32) -> String {
     format!("10.0.0.{id}")
 }
 
-/// What a run's clients, oracles and chaos share.
+/// The state that a run's clients, oracles and fault injection share for one simulated cluster.
 #[derive(Debug)]
 pub struct World {
     history: Mutex<History>,
     trace: Arc<Mutex<Trace>>,
-    /// Stands before its notes in the trace.
+    /// The prefix of this cluster's events in the trace. Empty except for a mirror's source cluster.
     label: &'static str,
-    /// The hosts of all nodes.
+    /// The IP addresses of all nodes, in order of node id.
     pub hosts: Vec<String>,
-    /// The network.
+    /// The fault state of the simulated network.
     pub net: Arc<NetFaults>,
-    /// Whether records answered with acks=all survive a power cut.
+    /// Whether records acknowledged with acks=all survive a power loss.
     pub is_durable: bool,
-    /// Skips time for all nodes.
+    /// The handle that advances the clocks of all nodes at once.
     pub forward: FastForward,
     store: OnceLock<RunStore>,
     is_calm: AtomicBool,
@@ -53,13 +53,13 @@ pub struct World {
 }
 
 impl World {
-    /// A world in which nothing has happened.
+    /// Creates the shared state for a new run with `nodes` nodes, an empty history and an empty trace.
     pub fn new(nodes: usize, net: Arc<NetFaults>, is_durable: bool, is_printing: bool) -> Arc<Self> {
         let trace = Arc::new(Mutex::new(Trace::new(is_printing)));
         Arc::new(Self::of((1..).take(nodes).map(node_host).collect(), net, is_durable, trace))
     }
 
-    /// The world of a second cluster, which a mirror copies. It shares the network and the trace with this one.
+    /// Creates the shared state of a mirror's source cluster. It uses the same network and trace as `self`.
     pub(crate) fn of_source(&self, nodes: usize) -> Arc<Self> {
         let hosts = (1..=nodes).map(|id| format!("10.0.2.{id}")).collect();
         let world = Self::of(hosts, self.net.clone(), self.is_durable, self.trace.clone());
@@ -81,27 +81,27 @@ impl World {
         }
     }
 
-    /// The host of one of its nodes.
+    /// Returns the IP address of this cluster's node `id`.
     pub(crate) fn host(&self, id: i32) -> &str {
         &self.hosts[id as usize - 1]
     }
 
-    /// Gives the run an object store, before any node starts.
+    /// Adds an object store to the run. Must be called before any node starts.
     pub(crate) fn add_store(&self, store: RunStore) {
         self.store.set(store).expect("a run has one store");
     }
 
-    /// The object store, if the run has one.
+    /// Returns the object store, if the run has one.
     pub(crate) fn store(&self) -> Option<&RunStore> {
         self.store.get()
     }
 
-    /// What happened.
+    /// Locks and returns the history of client operations.
     pub fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock()
     }
 
-    /// Notes what happens to nodes in the trace.
+    /// Records a key event, such as a node fault, in the trace.
     pub fn note(&self, event: impl Display) {
         self.trace().tell(format_args!("{}{event}", self.label));
     }
@@ -110,73 +110,75 @@ impl World {
         self.trace.lock()
     }
 
-    /// The simulated time since the beginning.
+    /// Returns the simulated time since the start of the run.
     pub fn now(&self) -> Instant {
         Instant::ZERO + self.trace().elapsed()
     }
 
-    /// Nothing goes wrong from now on.
+    /// Marks the end of fault injection.
     pub fn calm(&self) {
         self.is_calm.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the faults are over.
+    /// Whether fault injection has ended.
     pub fn is_calm(&self) -> bool {
         self.is_calm.load(Ordering::Relaxed)
     }
 
-    /// Asks the clients to finish what they do.
+    /// Signals the clients to finish their current work and stop.
     pub fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Whoever begins now is not asked to end.
+    /// Clears the stop signal, so that clients started from now on keep running.
     pub fn go_on(&self) {
         self.is_stopping.store(false, Ordering::Relaxed);
     }
 
-    /// Whether clients are to end.
+    /// Whether the clients should stop, because a stop was requested or an oracle found a violation.
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed) || self.history().complaint.is_some()
     }
 }
 
-/// A topic that clients use.
+/// The name, id and partition count of a topic that the simulated clients use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
     pub name: String,
     pub id: Uuid,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
 }
 
 impl TopicInfo {
-    /// A partition's place in the history.
+    /// Returns the key under which the history stores the given partition of this topic.
     pub const fn key(&self, partition: i32) -> PartitionKey {
         (self.id, partition)
     }
 }
 
-/// Where a request goes.
+/// The broker to which a simulated client sends a request.
 #[derive(Clone, Copy, Debug)]
 pub enum To<'a> {
-    /// Any broker.
+    /// A randomly chosen broker.
     Any,
     Broker(i32),
     /// The leader of a partition.
     Leader(PartitionKey),
     /// The coordinator of a group.
     Coordinator(&'a str),
-    /// The coordinator of a transactional id, which no group has as its name.
+    /// The coordinator of a transactional id. The id must differ from all group names, because they share one
+    /// cache.
     Transaction(&'a str),
-    /// The active controller, or any broker, which forwards it.
+    /// Either the active controller or, at random, any broker, which forwards the request.
     Controller,
 }
 
-/// The oldest version that has what workloads and oracles rely on. `workload::survey` speaks the older ones.
+/// Returns the oldest version of an API that has the features on which the workloads and oracles rely.
+/// `workload::survey` exercises the older versions.
 const fn oldest_version(key: ApiKey) -> i16 {
     match key {
-        // Topic ids tell a topic from an earlier one of its name.
+        // Topic ids distinguish a topic from an earlier topic with the same name.
         ApiKey::Produce | ApiKey::Fetch => 13,
         ApiKey::Metadata => 12,
         ApiKey::DeleteTopics => 6,
@@ -190,38 +192,38 @@ const fn oldest_version(key: ApiKey) -> i16 {
     }
 }
 
-/// What a client knows of the cluster.
+/// A client's cached cluster metadata: broker addresses, partition leaders and the controller.
 #[derive(Debug, Default)]
 struct Routes {
     hosts: SortedMap<i32, String>,
-    /// Who leads, in which epoch.
+    /// The leader's id and the leader epoch of each partition.
     leaders: SortedMap<PartitionKey, (i32, i32)>,
     controller: i32,
 }
 
-/// One client.
+/// A simulated Kafka client with its own connections, metadata cache and random generator.
 #[derive(Debug)]
 pub struct Client {
-    /// What it shares.
+    /// The state shared with the run's other clients and oracles.
     pub world: Arc<World>,
-    /// Its own randomness.
+    /// The client's own random generator.
     pub rng: Rng,
-    /// How the trace calls it.
+    /// The client's name in the trace, also used as its client id.
     pub name: String,
-    /// By host.
+    /// The open connections, keyed by host.
     connections: SortedMap<String, Connection>,
     routes: Option<Routes>,
-    /// Who leads each partition in the newest epoch that anybody told of. A broker that is cut off still answers, with
-    /// what was true before (KIP-320).
+    /// The leader and epoch of each partition, from the newest leader epoch that any broker has reported. A
+    /// partitioned broker still responds, but with stale metadata (KIP-320).
     newest: SortedMap<PartitionKey, (i32, i32)>,
     coordinators: SortedMap<String, i32>,
-    /// The versions that it speaks, by API, where they are not the usual ones.
+    /// The version ranges that override the client's defaults, keyed by API key.
     versions: SortedMap<i16, VersionRange>,
     login: Option<Login>,
 }
 
 impl Client {
-    /// A client that connects when it first asks.
+    /// Creates a client. It connects when it sends its first request.
     pub fn new(world: &Arc<World>, rng: Rng, name: impl Into<String>) -> Self {
         Self {
             world: world.clone(),
@@ -236,23 +238,23 @@ impl Client {
         }
     }
 
-    /// The same at the listener with SASL.
+    /// Makes the client connect to the SASL listener and authenticate with `login`.
     #[must_use]
     pub fn logging_in(self, login: Login) -> Self {
         Self { login: Some(login), ..self }
     }
 
-    /// Notes an event in the trace under this client's name.
+    /// Records an event in the trace under this client's name.
     pub fn note(&self, event: impl Display) {
         self.world.trace().note(format_args!("{}{}: {event}", self.world.label, self.name));
     }
 
-    /// From now on it speaks these versions of an API, as far as they exist.
+    /// Restricts the client to versions `min..=max` of an API, clamped to the versions that exist.
     pub fn speak(&mut self, key: ApiKey, min: i16, max: i16) {
         self.versions.insert(key.code(), VersionRange::new(min, max));
     }
 
-    /// Draws the version of the next request.
+    /// Picks a random API version for the next request of type `R`.
     pub fn version<R: Request>(&mut self) -> i16 {
         let usual = VersionRange::new(oldest_version(R::KEY), i16::MAX);
         let VersionRange { min, max } = self.versions.get(&R::KEY.code()).copied().unwrap_or(usual);
@@ -260,7 +262,7 @@ impl Client {
         self.rng.within(min, max) as i16
     }
 
-    /// A live connection to whom the request goes, or after a pause none.
+    /// Returns an open connection to `target`. On failure, backs off and returns `None`.
     pub async fn connection(&mut self, to: To<'_>) -> Option<Connection> {
         let host = self.host(to).await?;
         self.connection_to(&host).await
@@ -285,7 +287,7 @@ impl Client {
         None
     }
 
-    /// A new connection, which the client does not keep.
+    /// Opens a new connection, which the client does not cache.
     pub async fn connect(&self, host: &str, port: u16) -> Result<Connection, ClientError> {
         let here = CLIENTS_HOST.parse().expect("an address");
         let dial = SimDial { faults: self.world.net.clone(), here, disk: None };
@@ -298,7 +300,8 @@ impl Client {
         Connection::connect(&dial, host, port, options).await
     }
 
-    /// Logs in on a new connection. Returns that, or why the broker refuses the login; nothing if no answer comes.
+    /// Authenticates on a new connection. Returns the connection, or the reason why the broker rejected the
+    /// credentials. Returns `None` if the connection fails or no response arrives.
     pub async fn try_login(&self, host: &str, login: &Login) -> Option<Result<Connection, String>> {
         let connection = boxed(self.connect(host, crate::whole::workload::guarded::LISTENER.1)).await.ok()?;
         match connection.log_in(login).await {
@@ -330,7 +333,7 @@ impl Client {
         self.rng.pick(&self.world.hosts).clone()
     }
 
-    /// Who leads a partition, in which epoch; after a pause nobody.
+    /// Returns a partition's leader id and leader epoch. If no leader is known, backs off and returns `None`.
     pub async fn leader(&mut self, key: PartitionKey) -> Option<(i32, i32)> {
         let leader = self.routes().await?.leaders.get(&key).copied().filter(|(leader, _)| *leader >= 0);
         if leader.is_none() {
@@ -352,7 +355,7 @@ impl Client {
         self.routes.as_ref()
     }
 
-    /// The coordinator of a group; after a pause nobody.
+    /// Returns the node id of a group's coordinator. If the lookup fails, backs off and returns `None`.
     pub async fn coordinator(&mut self, group: &str) -> Option<i32> {
         self.find_coordinator(key_type::GROUP, group).await
     }
@@ -364,7 +367,7 @@ impl Client {
         let request =
             FindCoordinatorRequest { key: key.to_owned(), key_type, coordinator_keys: vec![key.to_owned()] };
         let host = self.any_host();
-        // Version 0 knows only groups.
+        // Version 0 supports only group coordinators.
         let version = self.version::<FindCoordinatorRequest>().max(key_type.into());
         let answer = self.ask_host(&host, &request, version).await?;
         let (code, node_id) = answer
@@ -379,31 +382,31 @@ impl Client {
         Some(node_id)
     }
 
-    /// What is known of the cluster may be old.
+    /// Discards the cached metadata and coordinators, so that the next request looks them up again.
     pub fn reroute(&mut self) {
         self.routes = None;
         self.coordinators.clear();
     }
 
-    /// As [`Client::reroute`] if a broker has answered with an error.
+    /// Calls [`SimClient::invalidate_routes`] if `code` is an error.
     pub fn heed(&mut self, code: ErrorCode) {
         if code.is_error() {
             self.reroute();
         }
     }
 
-    /// As [`Client::heed`]; nothing if the code is an error.
+    /// Returns `Some(())` if `code` is a success. Otherwise discards the cached routes and returns `None`.
     pub fn succeeded(&mut self, code: ErrorCode) -> Option<()> {
         self.heed(code);
         (!code.is_error()).then_some(())
     }
 
-    /// Gives all connections up: answers under way are lost.
+    /// Closes all connections. Responses in flight are lost.
     pub fn disconnect(&mut self) {
         self.connections.clear();
     }
 
-    /// Asks once; nothing if the answer does not come.
+    /// Sends a request once, in a randomly picked version. Returns `None` if no response arrives.
     pub async fn ask<R: Request<Response: Send> + Sync>(
         &mut self,
         to: To<'_>,
@@ -413,7 +416,7 @@ impl Client {
         self.ask_in(to, request, version).await
     }
 
-    /// As [`Client::ask`], in this version.
+    /// Like [`SimClient::send`], but uses the given API version.
     pub async fn ask_in<R: Request<Response: Send> + Sync>(
         &mut self,
         to: To<'_>,
@@ -435,7 +438,7 @@ impl Client {
         match answer.await {
             Ok(answer) => Some(answer),
             Err(error) => {
-                self.note(format_args!("{} got no answer: {error}", R::KEY));
+                self.note(format_args!("{} received no response: {error}", R::KEY));
                 self.connections.remove(host);
                 self.reroute();
                 self.pause().await;
@@ -444,26 +447,28 @@ impl Client {
         }
     }
 
-    /// A retry's pause.
+    /// Sleeps for a short random backoff before a retry.
     pub async fn pause(&mut self) {
         let pause = self.rng.within(5, 60);
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 
-    /// Sleeps for a drawn time.
+    /// Sleeps for a random time between `min_ms` and `max_ms` milliseconds.
     pub async fn rest(&mut self, ms_from: u64, ms_to: u64) {
         let rest = self.rng.within(ms_from, ms_to);
         tokio::time::sleep(Duration::from_millis(rest)).await;
     }
 }
 
-/// Hides the type of a large future. Otherwise the compiler copies its code into every workload that waits for it.
+/// Erases the type of a large future. Otherwise the compiler copies its code into every workload that awaits
+/// it.
 fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> Pin<Box<dyn Future<Output = T> + Send + 'a>> {
     Box::pin(future)
 }
 
 impl Routes {
-    /// What a broker tells, where nobody told of a newer leader before.
+    /// Builds the routes from a Metadata response and updates `newest_leaders`. A partition retains its
+    /// previously reported leader if that leader has a newer epoch.
     fn of(answer: &MetadataResponse, newest: &mut SortedMap<PartitionKey, (i32, i32)>) -> Self {
         let hosts = answer.brokers.iter().map(|broker| (broker.node_id, broker.host.clone())).collect();
         let mut leaders = SortedMap::new();

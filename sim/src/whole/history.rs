@@ -1,4 +1,5 @@
-//! What clients did and saw, as the oracles need it. The truth of a run lives here, not in the node.
+//! The history of a full-node run: what clients sent and observed, in the form that the oracles need. It is
+//! recorded outside the nodes, so it survives their crashes.
 
 use crate::shared::check::compaction::KeptRecords;
 use crate::shared::check::sharing::{Ledger, Reign};
@@ -11,88 +12,93 @@ use highwater_protocol::Uuid;
 use std::fmt::Display;
 use std::sync::Weak;
 
-/// More than come between two looks.
+/// The capacity of `RunHistory::fresh_acks`. It exceeds the number of acknowledgements that arrive between two
+/// oracle polls.
 const FRESH_ACKS_MAX: usize = 10_000;
 
-/// What an oracle found wrong.
+/// A violated invariant, as reported by an oracle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Complaint {
-    /// The oracle, as `oracles` number them: O1 and so on.
+    /// The oracle's code, such as `O1`.
     pub oracle: &'static str,
-    /// What it saw.
+    /// A description of what the oracle observed.
     pub what: String,
 }
 
-/// A partition, by topic id and number.
+/// A partition's topic id and partition index.
 pub type PartitionKey = (Uuid, i32);
 
-/// How often something happened in a run: a run in which nothing happened proves nothing.
+/// Event counters of a run. Tests check them, because a run in which nothing happened proves nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Records acknowledged.
+    /// The number of records acknowledged to producers.
     pub acked: u64,
-    /// Records seen by readers.
+    /// The number of records that consumers read.
     pub seen: u64,
-    /// Produce requests sent again.
+    /// The number of retried produce requests.
     pub retries: u64,
-    /// Kills and power cuts.
+    /// The number of process kills and power losses.
     pub crashes: u64,
-    /// Crashes that fell between two disk operations.
+    /// The number of crashes simulated between two disk operations by freezing the disk.
     pub frozen: u64,
-    /// Commits acknowledged.
+    /// The number of acknowledged offset commits.
     pub commits: u64,
-    /// Generations that group members synced.
+    /// The number of group generations that members synced.
     pub generations: u64,
-    /// Administrative requests that succeeded.
+    /// The number of successful administrative requests.
     pub admin: u64,
-    /// Producer sessions that ended with an error.
+    /// The number of producer sessions that ended with an error.
     pub sessions_lost: u64,
-    /// Reassignments that the controller took on.
+    /// The number of partition reassignments that the controller accepted.
     pub moves: u64,
-    /// Changes of voters that were committed.
+    /// The number of committed changes to the voter set.
     pub voter_changes: u64,
-    /// Elections of leaders that an operator asked for, of replicas that may lack records.
+    /// The number of unclean leader elections that an operator requested.
     pub unclean_elections: u64,
-    /// Commits of an older generation that a coordinator refused.
+    /// The number of offset commits that a coordinator rejected for an outdated generation.
     pub stale_commits: u64,
-    /// Records that members of a share group have finished with.
+    /// The number of records that share group members finished processing.
     pub shared: u64,
-    /// Acknowledged records of compacted topics that are gone, as newer ones of their keys are there.
+    /// The number of acknowledged records that compaction removed in favour of a newer record with the same
+    /// key.
     pub compacted: u64,
-    /// Disasters that a cluster has come through.
+    /// The number of disasters (faults beyond the fault budget) that a cluster recovered from.
     pub disasters: u64,
-    /// Registrations of schemas that were acknowledged.
+    /// The number of acknowledged schema registrations.
     pub schemas: u64,
-    /// Records that compaction has removed from the replicas of `__schemas`.
+    /// The number of records that compaction removed from the replicas of `__schemas`.
     pub schemas_compacted: u64,
-    /// What happened with the object store.
+    /// The counters of tiered storage events.
     pub store: TierTotals,
-    /// What happened with a mirror.
+    /// The counters of mirror events.
     pub mirror: MirrorTotals,
 }
 
-/// How often something happened with a mirror.
+/// Counters of the mirror events in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MirrorTotals {
-    /// Partitions that had stopped after the faults, because the source had lost records.
+    /// The number of partitions that had stopped copying after the faults because the source had lost records.
     pub diverged: u64,
-    /// The same, because the source had a new topic of the name.
+    /// The number of partitions that had stopped copying because the source topic was recreated under the same
+    /// name.
     pub recreated: u64,
-    /// The same, because tombstones may have come and gone.
+    /// The number of partitions that had stopped copying because the source may have removed tombstones before
+    /// they were copied.
     pub outdated: u64,
-    /// The same, because the source had deleted the end of an open transaction.
+    /// The number of partitions that had stopped copying because the source had deleted the end of an open
+    /// transaction.
     pub overtaken: u64,
-    /// Partitions whose leader had missed records that the source deleted.
+    /// The number of partitions whose leader missed records because the source deleted them first.
     pub missed: u64,
-    /// Crashes at a step of `promote` or `failover`.
+    /// The number of crashes injected at a step of `promote` or `failover`.
     pub crashes_at_steps: u64,
-    /// Promotions that were given up, because their command was gone.
+    /// The number of promotions that were abandoned because their `promote` command was interrupted.
     pub lapses: u64,
     pub promotions: u64,
     pub failovers: u64,
-    /// Copied transactions that a failover aborted.
+    /// The number of copied transactions that a failover aborted.
     pub aborted: u64,
-    /// Partitions in which a new producer had the id of a copied one.
+    /// The number of partitions in which a new producer had the same id as a copied producer.
     pub collisions: u64,
 }
 
@@ -112,24 +118,24 @@ impl MirrorTotals {
     }
 }
 
-/// How often something happened with the object store.
+/// Counters of the tiered storage events in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TierTotals {
-    /// New pointers.
+    /// The number of new manifest pointers.
     pub pointers: u64,
-    /// Times that a replica deleted uploaded segments.
+    /// The number of times that a replica deleted local segments after their upload.
     pub deleted_locally: u64,
-    /// Fetches of late readers that got records from the store.
+    /// The number of fetches by lagging consumers that returned records from the object store.
     pub cold_reads: u64,
-    /// Searches by time that found a record in the store.
+    /// The number of timestamp lookups that found a record in the object store.
     pub cold_searches: u64,
-    /// Times that a replica began at the store's end.
+    /// The number of times that a replica restarted its log at the end offset of the tiered data.
     pub started_over: u64,
-    /// Objects that the sweep deleted.
+    /// The number of objects that garbage collection deleted.
     pub swept: u64,
-    /// Clusters that were restored.
+    /// The number of clusters restored from a backup.
     pub restored_clusters: u64,
-    /// Deleted topics that were brought back.
+    /// The number of deleted topics that were restored.
     pub restored_topics: u64,
 }
 
@@ -147,7 +153,7 @@ impl TierTotals {
 }
 
 impl Totals {
-    /// Adds those of another run.
+    /// Adds the counters of another run.
     pub fn add(&mut self, more: &Self) {
         let Self { acked, seen, retries, crashes, frozen, commits, generations, .. } = more;
         let Self {
@@ -184,44 +190,48 @@ impl Totals {
     }
 }
 
-/// What is known of one partition.
+/// The records and offsets that clients have sent to and observed in one partition.
 #[derive(Debug, Default)]
 pub struct PartitionHistory {
-    /// Its topic's name.
+    /// The name of the partition's topic.
     pub topic: String,
     /// Every value that a producer sent, acknowledged or not.
     pub sent: SortedSet<Bytes>,
-    /// Records that acks=all acknowledged, by offset.
+    /// The values of the records acknowledged with acks=all, keyed by offset.
     pub acked: SortedMap<i64, Bytes>,
-    /// Records that a reader saw, by offset.
+    /// The values of the records that a consumer read, keyed by offset.
     pub seen: SortedMap<i64, Bytes>,
-    /// The largest high watermark or latest offset that a client was told.
+    /// The largest high watermark or latest offset that a client received.
     pub latest: i64,
-    /// The same, by the leader epoch in which it was told.
+    /// The largest high watermark or latest offset that a client received in each leader epoch.
     pub latest_in: SortedMap<i32, i64>,
-    /// The largest high watermark that a client was told in the newest leader epoch of which one was. A leader begins
-    /// with one that may lag, as Kafka's does; only the latest offset waits until it is exact (KIP-207).
+    /// The newest leader epoch in which a client received a high watermark, and the largest value received in
+    /// that epoch. As in Kafka, a new leader's high watermark may lag; only the latest offset is withheld until
+    /// it is exact (KIP-207).
     pub high_watermark: (i32, i64),
-    /// Records below may have been deleted by request.
+    /// The offset below which a DeleteRecords request may have deleted records.
     pub removable_before: i64,
-    /// Records below were deleted by a request that was answered.
+    /// The offset below which an acknowledged DeleteRecords request deleted records.
     pub removed_before: i64,
-    /// The same, by a leader epoch in which the log was then seen to start there.
+    /// The offset of an acknowledged DeleteRecords request, keyed by a leader epoch in which the log was then
+    /// observed to start there.
     pub removed_in: SortedMap<i32, i64>,
-    /// Retention may delete records.
+    /// Whether retention may delete records from this partition.
     pub is_retained: bool,
-    /// An operator has replicas elected that may lack records: nothing in it is promised to stay.
+    /// Whether an operator triggers unclean elections in this partition, so that none of its records are
+    /// guaranteed to survive.
     pub is_expendable: bool,
 }
 
 impl PartitionHistory {
-    /// A deletion was acknowledged, and a leader tells in its epoch that the log starts there.
+    /// Records that, after an acknowledged DeleteRecords request, the leader of `leader_epoch` reported
+    /// `before` as the log start offset.
     pub fn told_removed(&mut self, leader_epoch: i32, before: i64) {
         let of_epoch = self.removed_in.entry(leader_epoch).or_default();
         *of_epoch = before.max(*of_epoch);
     }
 
-    /// A leader told in its epoch that records up to here are committed.
+    /// Records that the leader of `leader_epoch` reported the records below `offset` as committed.
     pub fn told_latest(&mut self, leader_epoch: i32, told: i64) {
         self.latest = self.latest.max(told);
         let of_epoch = self.latest_in.entry(leader_epoch).or_default();
@@ -229,47 +239,47 @@ impl PartitionHistory {
     }
 }
 
-/// The committed offset of one group and partition, as a register.
+/// The committed offset of one group and partition, modelled as a register whose reads the oracles check.
 #[derive(Debug, Default)]
 pub struct Register {
-    /// The last commit that was acknowledged.
+    /// The offset of the last acknowledged commit.
     pub acked: Option<i64>,
-    /// Commits without an answer: each may or may not count, now or later.
+    /// The offsets of commits that received no response. Each may take effect at any time, or never.
     pub unknown: SortedSet<i64>,
-    /// Every commit that was ever sent.
+    /// The offsets of all commits ever sent.
     pub sent: SortedSet<i64>,
 }
 
-/// A setting that is changed by one operator.
+/// The possible values of a topic setting that a single simulated operator changes.
 #[derive(Clone, Debug, Default)]
 pub struct Setting {
-    /// The last value that was acknowledged.
+    /// The last acknowledged value.
     pub acked: Option<String>,
-    /// Values that were sent without an answer: each may hold, now or later.
+    /// The values of changes that received no response. Each may take effect at any time, or never.
     pub unknown: SortedSet<String>,
 }
 
-/// How far a group's members came in one partition, and said so.
+/// The progress of a consumer group in one partition: how far its members have read and committed.
 #[derive(Clone, Debug, Default)]
 pub struct GroupPosition {
-    /// The last commit that was acknowledged.
+    /// The offset of the last acknowledged commit.
     pub acked: Option<i64>,
-    /// The furthest that any member was delivered before it committed.
+    /// The highest position that any member had consumed up to before it committed.
     pub delivered: i64,
 }
 
-/// A group's commit that a coordinator has just acknowledged.
+/// An offset commit that a group coordinator has acknowledged and that oracle O25 has not checked yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FreshCommit {
-    /// The partition of the internal topic that coordinates the group.
+    /// The partition of `__consumer_offsets` that coordinates the group.
     pub partition: i32,
-    /// Who answered.
+    /// The id of the broker that acknowledged the commit.
     pub broker: i32,
-    /// The newest epoch in which somebody was seen to lead that partition when the request left.
+    /// The newest leader epoch observed for the coordinator's partition when the request was sent.
     pub epoch_then: i32,
 }
 
-/// Which wall clocks are wrong.
+/// Tracks which nodes have a skewed wall clock, and how often that set has changed.
 #[derive(Debug, Default)]
 pub struct Clocks {
     wrong: SortedSet<i32>,
@@ -277,90 +287,97 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// A node's clock is set.
+    /// Records whether a node's wall clock is now skewed.
     pub fn set(&mut self, node: i32, is_wrong: bool) {
         let has_changed = if is_wrong { self.wrong.insert(node) } else { self.wrong.remove(&node) };
         self.changes += u64::from(has_changed);
     }
 
-    /// How often a clock has gone wrong or come right, if all are right now.
+    /// Returns how often any clock has become skewed or been corrected, or `None` while a clock is skewed.
     pub fn changes_if_right(&self) -> Option<u64> {
         self.wrong.is_empty().then_some(self.changes)
     }
 }
 
-/// Everything that clients did and saw.
+/// Everything that the clients of a run sent and observed, together with the first violation and the event
+/// counters.
 #[derive(Debug, Default)]
 pub struct History {
-    /// How often a power cut took what its policy lets it take. What was known before is no promise behind it.
+    /// A counter that increases whenever a power loss may have discarded data, as the durability policy allows.
+    /// Observations made before an increase are no longer guaranteed after it.
     pub losses: u64,
-    /// What the clients of transactions did and saw.
+    /// The history of the transactional clients.
     pub(crate) transactions: crate::shared::transactions::Ledger,
-    /// What the members that change their protocol were told.
+    /// The history of the group members that switch between rebalance protocols.
     pub(crate) migrants: crate::shared::migrants::Ledger,
-    /// What the clients of the schema registry were told.
+    /// The history of the schema registry's clients.
     pub(crate) schemas: crate::shared::schemas::Ledger,
-    /// By topic id and number.
+    /// The history of each partition, keyed by topic id and partition index.
     pub partitions: SortedMap<PartitionKey, PartitionHistory>,
-    /// The same for partitions of compacted topics.
+    /// The record history of each partition of a compacted topic.
     pub kept: SortedMap<PartitionKey, KeptRecords>,
-    /// The last sequence that each producer has used in a partition of a compacted topic.
+    /// The last sequence number that each producer has used in each partition of a compacted topic.
     pub(crate) sequences: SortedMap<(PartitionKey, ProducerId), Sequence>,
-    /// Committed offsets, by group and partition.
+    /// The possible committed offsets, keyed by group and partition.
     pub registers: SortedMap<(String, i32), Register>,
-    /// How far groups came that read, by group and partition.
+    /// The progress of the consumer groups that read records, keyed by group and partition.
     pub positions: SortedMap<(String, i32), GroupPosition>,
-    /// How many partitions the internal topic has. 0 until seen.
+    /// The number of partitions of `__consumer_offsets`, or 0 until it has been observed.
     pub coordinator_count: i32,
-    /// By partition of the internal topic: the newest epoch in which somebody was seen to lead it. Empty until seen.
+    /// The newest epoch in which a leader was observed, for each partition of `__consumer_offsets`. Empty until
+    /// a leader has been observed.
     pub coordinators: SortedMap<i32, i32>,
-    /// Commits acknowledged since somebody last looked (O25).
+    /// The offset commits acknowledged since the oracles last polled (O25).
     pub fresh_commits: Vec<FreshCommit>,
-    /// Who was assigned what: by group and generation, the owner of each partition.
+    /// The member to which each partition was assigned, keyed by group and generation.
     pub owners: SortedMap<(String, i32), SortedMap<i32, String>>,
-    /// Settings of topics that an operator has changed, by topic and name.
+    /// The topic settings that an operator has changed, keyed by topic id and setting name.
     pub settings: SortedMap<(Uuid, String), Setting>,
-    /// Topics whose deletion was acknowledged.
+    /// The ids of the topics whose deletion was acknowledged.
     pub deleted: SortedSet<Uuid>,
-    /// Partitions that are deleted, and come back under their id with what the object store has.
+    /// The partitions that are deleted and then restored under the same id from the object store.
     pub restored: SortedSet<PartitionKey>,
-    /// Partitions whose committed end the mirror's oracles judge: it can fall in a cut, and leap where a copy starts over.
+    /// The partitions whose committed end offset the mirror's oracles check instead. It can decrease after a
+    /// truncation, and jump where a copy restarts.
     pub mirrored: SortedSet<PartitionKey>,
-    /// Who leads the partitions that clients write to, as of the last look.
+    /// The leadership of each partition that clients write to, as of the oracles' last poll.
     pub reigns: SortedMap<PartitionKey, Reign>,
-    /// The nodes that have started, by id.
+    /// The nodes that have started, keyed by node id.
     pub nodes: SortedMap<i32, Weak<Node>>,
-    /// Logs of which a disk holds something else than was written, by node. What lies there is no replica's word.
+    /// The logs that are corrupted on disk, as pairs of node id and partition. The oracles do not treat their
+    /// contents as the replica's state.
     pub damaged: SortedSet<(i32, PartitionKey)>,
-    /// What members of the share group had, and what became of it.
+    /// The history of the share group: which records its members acquired, and with what outcome.
     pub shares: Ledger,
-    /// The last offsets of batches that acks=all acknowledged since somebody last looked (O14).
+    /// The partition and last offset of each batch acknowledged with acks=all since the oracles last polled
+    /// (O14).
     pub fresh_acks: Vec<(PartitionKey, i64)>,
-    /// What became of the records of the topic that the features share.
+    /// The history of the mixed topic, which several features use at once.
     pub commons: crate::whole::workload::commons::Ledger,
-    /// The steward wants this node restarted.
+    /// The id of a node that the simulated topic operator wants restarted.
     pub restart_wanted: Option<i32>,
-    /// Which wall clocks are wrong.
+    /// The nodes whose wall clocks are skewed.
     pub clocks: Clocks,
-    /// How many nodes stand still.
+    /// The number of nodes whose process is currently suspended.
     pub still_nodes: usize,
-    /// A disaster may have taken acknowledged records of any partition.
+    /// Whether a disaster exceeded the fault budget, so that any partition may have lost acknowledged records.
     pub is_over_budget: bool,
-    /// Oracles are not heard, so that it can be told what they cost.
+    /// Whether the oracles that inspect nodes are disabled and their verdicts ignored, so that their cost can
+    /// be measured.
     pub is_deaf: bool,
-    /// The first thing that is wrong.
+    /// The first violation that an oracle reported.
     pub complaint: Option<Complaint>,
-    /// Counters.
+    /// The run's event counters.
     pub totals: Totals,
 }
 
 impl History {
-    /// Notes that something is wrong. The first complaint is kept.
+    /// Reports a violation of `oracle`. Only the first violation of a run is retained.
     pub fn complain(&mut self, oracle: &'static str, what: impl Display) {
         self.complaint.get_or_insert_with(|| Complaint { oracle, what: what.to_string() });
     }
 
-    /// Notes an oracle's verdict.
+    /// Reports a violation of `oracle` if `result` is an error, unless the oracles are disabled.
     pub fn judge(&mut self, oracle: &'static str, verdict: Result<(), String>) {
         if let Err(what) = verdict
             && !self.is_deaf
@@ -369,46 +386,49 @@ impl History {
         }
     }
 
-    /// Notes the last offset of a batch that acks=all has just acknowledged.
+    /// Records the partition and last offset of a batch that was just acknowledged with acks=all.
     pub fn acknowledged(&mut self, at: (PartitionKey, i64)) {
         if self.fresh_acks.len() < FRESH_ACKS_MAX {
             self.fresh_acks.push(at);
         }
     }
 
-    /// The newest generation of a group that a member is known to have synced.
+    /// Returns the newest generation of a group that a member is known to have synced.
     pub fn newest_generation(&self, group: &str) -> Option<i32> {
         let of_group = self.owners.keys().filter(|(name, _)| name == group);
         of_group.map(|(_, generation)| *generation).max()
     }
 
-    /// Who coordinates a group, as far as it was seen: the partition of the internal topic and its newest epoch.
+    /// Returns the `__consumer_offsets` partition that coordinates a group and its newest observed leader
+    /// epoch, or `None` if no leader has been observed.
     pub fn coordinator_of(&self, group: &str) -> Option<(i32, i32)> {
-        // Not how many have been led: a group's partition would be taken for another while its own has no leader.
+        // Use the partition count, not the number of partitions with an observed leader: that would map the
+        // group to the wrong partition while one has no leader.
         let count = Some(self.coordinator_count).filter(|count| *count > 0)?;
         let partition = highwater_core::coordinator::partition_for(group, count).0;
         Some((partition, *self.coordinators.get(&partition)?))
     }
 
-    /// A value is about to be sent to a topic's first partition.
+    /// Records a value that a producer is about to send to partition 0 of `topic`.
     pub fn sends(&mut self, topic: &TopicInfo, value: &str) {
         let known = self.partition(topic.key(0));
         known.topic.clone_from(&topic.name);
         known.sent.insert(value.to_owned().into());
     }
 
-    /// Whether a partition may lose records that were committed.
+    /// Whether a partition is allowed to lose committed records.
     pub fn may_lose_records(&self, key: PartitionKey) -> bool {
         let is_expendable = self.partitions.get(&key).is_some_and(|known| known.is_expendable);
         self.is_over_budget || is_expendable || self.restored.contains(&key) || self.mirrored.contains(&key)
     }
 
-    /// A partition's history.
+    /// Returns a partition's history, creating it if necessary.
     pub fn partition(&mut self, key: PartitionKey) -> &mut PartitionHistory {
         self.partitions.entry(key).or_default()
     }
 
-    /// A power cut took everything from `end` on, as the policy allows.
+    /// Forgets a partition's records from offset `end` onwards, after a power loss discarded them as the
+    /// durability policy allows.
     pub fn lose_from(&mut self, key: PartitionKey, end: i64) {
         if let Some(kept) = self.kept.get_mut(&key) {
             kept.lose_from(end);
@@ -422,7 +442,8 @@ impl History {
         partition.removed_in.values_mut().for_each(|removed| *removed = (*removed).min(end));
     }
 
-    /// A power cut took committed offsets and generations, as the policy allows.
+    /// Forgets the acknowledged offset commits, generations and share group state, after a power loss that the
+    /// durability policy allows to discard them.
     pub fn lose_groups(&mut self) {
         for register in self.registers.values_mut() {
             register.acked = None;

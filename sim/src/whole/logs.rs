@@ -1,4 +1,4 @@
-//! What the nodes of a run log, in its trace: elections, cuts, failed logs.
+//! Copies the nodes' log messages, such as elections, truncations and storage failures, into the run's trace.
 
 use crate::whole::run::Shared;
 use std::fmt::{Debug, Write};
@@ -6,7 +6,8 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber, subscriber};
 
-/// Puts messages of nodes into the trace of the run that has this world, for as long as it lives. It hears this thread only.
+/// Copies the nodes' log messages into the trace of the run in `world_slot` until the returned guard is
+/// dropped. Captures only messages logged on the current thread.
 pub(crate) fn listen(shared: &Shared) -> subscriber::DefaultGuard {
     subscriber::set_default(Logs { shared: shared.clone() })
 }
@@ -25,7 +26,7 @@ impl Subscriber for Logs {
         event.record(&mut line);
         let world = self.shared.lock().clone();
         let Some(world) = world else { return };
-        // Nodes are made first, in their order; clients speak behind them.
+        // The brokers' madsim nodes are created first, in order of id. Higher numbers belong to clients.
         let node: u64 = madsim::plugin::node().to_string().parse().unwrap_or_default();
         if node <= world.hosts.len() as u64 {
             let level = *event.metadata().level();
@@ -45,7 +46,7 @@ impl Subscriber for Logs {
     fn exit(&self, _: &Id) {}
 }
 
-/// A message and what it says beside its text.
+/// The message text and the formatted fields of one `tracing` event.
 #[derive(Default)]
 struct Line {
     message: String,

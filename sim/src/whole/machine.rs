@@ -1,8 +1,8 @@
-//! A simulated machine: a real node on a simulated disk and network, started, killed and started again. It may be
-//! alone or one of a cluster.
+//! A simulated machine that runs a real node on a simulated disk and network, either standalone or in a
+//! cluster. A run can start, crash and restart it.
 //!
-//! Kills and power cuts happen here, and right behind each start, before any client is let in again, what the crash
-//! left is held against what was there before it.
+//! This module performs kills and power losses. Immediately after each start, before any client is served, it
+//! compares the recovered logs with the logs from before the crash.
 
 use crate::shared::check::dump::{LogDump, LogReader};
 use crate::shared::check::log::{self, Cut};
@@ -39,7 +39,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The topics that are compacted: their batches change while they lie there.
+/// The compacted topics. Compaction rewrites their stored batches, so the oracles cannot expect those to stay
+/// unchanged.
 pub(crate) const COMPACTED: [&str; 6] = [
     "__transaction_state",
     "__schemas",
@@ -49,31 +50,32 @@ pub(crate) const COMPACTED: [&str; 6] = [
     PLACES,
 ];
 
-/// Where a node of a cluster listens for the others.
+/// The port on which a cluster node listens for its peers.
 const PEER_PORT: u16 = 9192;
 
-/// So much metadata lies between two snapshots, if a run says nothing else.
+/// The number of metadata log bytes between two snapshots, unless the run configures another value.
 const SNAPSHOT_BYTES: u32 = 8 << 10;
 
-/// How long a start may take.
+/// The simulated time after which a node's start counts as failed.
 const START_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How an incarnation of the node ends.
+/// The kind of crash that ends an incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The process dies; the page cache stays.
+    /// The process is killed. The page cache survives.
     Kill,
-    /// The machine goes down; what was not synced may be lost.
+    /// The machine loses power. Data that was not synced may be lost.
     PowerCut,
 }
 
-/// What a start came to.
+/// The result of starting a broker on a simulated machine.
 #[derive(Debug)]
 enum Started {
     Up(Broker),
     Failed(String),
 }
 
+/// A simulated machine with its disk, clock and configuration, which runs one node across crashes and restarts.
 pub struct Machine {
     id: i32,
     ip: IpAddr,
@@ -88,15 +90,16 @@ pub struct Machine {
     left: Left,
     is_still: bool,
     incarnation: [u8; 8],
-    /// The cluster's controllers; none for a node that is alone.
+    /// The node ids of the cluster's initial controllers. Empty for a standalone node.
     controllers: Vec<i32>,
-    /// Where it listens for other nodes. Their configurations name the first place for ever.
+    /// The port on which the node listens for peers. The peers' configurations always name the original port,
+    /// `PEER_PORT`.
     peer_port: u16,
     wall_error: WallError,
     logs: Arc<Logs>,
 }
 
-/// How the oracles read the logs of one process.
+/// The readers through which the oracles dump the logs of one incarnation of a node.
 #[derive(Debug)]
 pub struct Logs {
     disk: SimDisk,
@@ -113,19 +116,19 @@ impl Logs {
         self.partitions.lock().entry(key(partition)).or_default().dump(partition, &self.disk)
     }
 
-    /// Reads the metadata log.
+    /// Reads the contents of the metadata log.
     pub fn dump_metadata(&self, log: &Log) -> Result<LogDump, String> {
         self.metadata.lock().dump_metadata(log, &self.disk)
     }
 }
 
-/// What the last incarnation left behind, as far as it was seen.
+/// The last observed state of a node's logs before a crash, with which the recovered logs are compared.
 #[derive(Clone, Debug, Default)]
 struct Left {
     logs: SortedMap<PartitionKey, (String, LogDump)>,
     flushed: SortedMap<PartitionKey, i64>,
     cut: Option<Cut>,
-    /// A power cut took what the policy lets it take.
+    /// Whether a power loss may have discarded acknowledged data, as the durability policy allows.
     is_loss: bool,
 }
 
@@ -140,9 +143,9 @@ fn key(partition: &Partition) -> PartitionKey {
 }
 
 impl Machine {
-    /// A machine with an empty disk, not started.
+    /// Creates a machine with an empty disk, without starting its node.
     pub fn new(world: &Arc<World>, mut rng: Rng, id: i32, mut config: ConfigMap) -> Self {
-        // So that runs of minutes see snapshots of the metadata come and go.
+        // A small interval makes even a run of a few minutes create and delete metadata snapshots.
         let snapshots = "metadata.log.max.record.bytes.between.snapshots".to_owned();
         config.entry(snapshots).or_insert_with(|| SNAPSHOT_BYTES.to_string());
         for (name, value) in SMALL_SCALE {
@@ -172,62 +175,62 @@ impl Machine {
         }
     }
 
-    /// The machine of a node that founds or joins a cluster with these controllers.
+    /// Configures the node to bootstrap or join a cluster with these initial controllers.
     #[must_use]
     pub fn with_controllers(mut self, controllers: &[i32]) -> Self {
         self.controllers = controllers.to_vec();
         self
     }
 
-    /// Tells the node which rack it is in.
+    /// Assigns the node to a rack and enables rack-aware replica selection.
     pub fn use_rack(&mut self) {
         self.config.insert("broker.rack".to_owned(), rack(self.id));
         let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
         self.config.insert("replica.selector.class".to_owned(), selector.to_owned());
     }
 
-    /// The node's id.
+    /// Returns the node's id.
     pub const fn id(&self) -> i32 {
         self.id
     }
 
-    /// The machine's address.
+    /// Returns the machine's IP address.
     pub const fn ip(&self) -> IpAddr {
         self.ip
     }
 
-    /// Where it listens for other nodes.
+    /// Returns the port on which the node listens for peers.
     pub const fn peer_port(&self) -> u16 {
         self.peer_port
     }
 
-    /// Whether the others find it where their configurations say.
+    /// Whether the node listens for peers on the port that their configurations name.
     pub const fn is_at_first_place(&self) -> bool {
         self.peer_port == PEER_PORT
     }
 
-    /// The next life of its node listens elsewhere.
+    /// Makes the node's next incarnation listen for peers on a different port.
     pub fn move_away(&mut self) {
         self.peer_port += 1;
         self.note(format_args!("moves to port {}", self.peer_port));
     }
 
-    /// The next life of its node listens where the configurations say.
+    /// Makes the node's next incarnation listen for peers on the originally configured port.
     pub const fn move_back(&mut self) {
         self.peer_port = PEER_PORT;
     }
 
-    /// The node, if it runs.
+    /// Returns the node, or `None` if it is not running.
     pub const fn node(&self) -> Option<&Arc<Node>> {
         self.node.as_ref()
     }
 
-    /// Notes an event in the trace under this machine's name.
+    /// Records a key event in the trace, prefixed with this node's id.
     fn note(&self, event: impl std::fmt::Display) {
         self.world.note(format_args!("node {}: {event}", self.id));
     }
 
-    /// Whether the node runs with a log to which nothing can be written any more.
+    /// Whether the node is running and a storage error has taken one of its partitions offline.
     pub fn has_failed_log(&self) -> bool {
         let has_failed = |partition: &Arc<Partition>| {
             partition
@@ -237,33 +240,33 @@ impl Machine {
         self.node.as_ref().is_some_and(|node| node.partition_table().all().iter().any(has_failed))
     }
 
-    /// The disk as the present incarnation has it.
+    /// Returns the disk of the current incarnation.
     pub const fn disk(&self) -> &SimDisk {
         &self.disk
     }
 
-    /// The logs of the present incarnation.
+    /// Returns the log readers of the current incarnation.
     pub fn logs(&self) -> &Logs {
         &self.logs
     }
 
-    /// Sets what goes wrong with the disk.
+    /// Replaces the disk's fault settings. The default value clears all faults.
     pub fn inject(&self, faults: DiskFaults) {
         if faults == DiskFaults::default() {
-            self.note("its disk works");
+            self.note("disk faults cleared");
         } else {
             self.note(format_args!("disk: {faults:?}"));
         }
         self.disk.inject(faults);
     }
 
-    /// Sets the wall clock ahead by so much, or right again.
+    /// Sets the node's wall clock `ahead_ms` milliseconds ahead of the true time. Zero corrects the clock.
     pub fn set_clock(&self, ahead_ms: i64) {
         self.wall_error.set(ahead_ms);
         self.world.history().clocks.set(self.id, ahead_ms != 0);
     }
 
-    /// Starts the node and checks what it finds. Whether it runs.
+    /// Starts the node and checks the logs that it recovers. Returns whether the start succeeded.
     pub async fn start(&mut self) -> bool {
         self.note("start");
         let disk = self.disk.clone();
@@ -361,7 +364,7 @@ impl Machine {
         false
     }
 
-    /// Why the node did not start, if it did not.
+    /// Returns the error message if the node's last start failed with an error.
     pub fn failure(&self) -> Option<String> {
         match &*self.slot.lock() {
             Some(Started::Failed(error)) => Some(error.clone()),
@@ -369,7 +372,8 @@ impl Machine {
         }
     }
 
-    /// Notes how far the logs are flushed; what a freeze will hide later must have been seen before it.
+    /// Records each log's flushed offset, which must survive a crash. Does nothing once the disk is frozen,
+    /// because later flushes are not persisted.
     pub fn observe(&mut self) {
         let Some(node) = &self.node else { return };
         if self.disk.is_frozen() {
@@ -382,7 +386,7 @@ impl Machine {
         }
     }
 
-    /// Stops the node in an orderly way, as SIGTERM does; then everything must be on the device.
+    /// Shuts the node down cleanly, as SIGTERM does. Afterwards all its data must be on disk.
     pub async fn stop(&mut self) {
         if let Some(stopping) = self.begin_stop() {
             let outcome = stopping.await;
@@ -390,17 +394,19 @@ impl Machine {
         }
     }
 
-    /// Asks the node, if it runs, to stop.
+    /// Starts a clean shutdown and returns its task, or `None` if the node is not running.
     pub fn begin_stop(&mut self) -> Option<JoinHandle<Result<(), LogError>>> {
         self.note("clean stop");
         let Some(Started::Up(broker)) = self.slot.lock().take() else { return None };
         Some(self.machine.spawn(async move { broker.shutdown().await }))
     }
 
-    /// What came of a stop.
+    /// Records the outcome of a shutdown. After a clean shutdown, the oracles expect every log to be completely
+    /// flushed.
     pub fn has_stopped(&mut self, outcome: Result<Result<(), LogError>, JoinError>) {
         match outcome {
-            // What a frozen disk answered is gone with this incarnation, and so is a stop that took it for done.
+            // Writes to a frozen disk are lost with this incarnation, so a shutdown that relied on them does
+            // not count as clean.
             Ok(Ok(())) if self.disk.is_frozen() => self.note("the disk was frozen before the stop was done"),
             Ok(Ok(())) => {
                 self.look_at_logs();
@@ -408,11 +414,11 @@ impl Machine {
                 self.left.flushed = ends.collect();
             }
             Ok(Err(error)) => self.note(format_args!("the stop was not clean: {error}")),
-            Err(error) => self.note(format_args!("the stop did not end: {error}")),
+            Err(error) => self.note(format_args!("the shutdown did not complete: {error}")),
         }
     }
 
-    /// Ends the present incarnation.
+    /// Crashes the current incarnation of the node, after recording its logs for the checks at the next start.
     pub fn end(&mut self, how: End) {
         let is_frozen = self.disk.is_frozen();
         self.go_on();
@@ -435,11 +441,13 @@ impl Machine {
             self.meta.wipe();
         }
         if !self.meta.knows_time() {
-            // A node that has lost the time of its last run has to believe its clock.
+            // A node that has lost the timestamp of its last run must trust its wall clock, so correct the
+            // clock.
             self.set_clock(0);
         }
         let is_whole = how == End::Kill && !is_frozen;
-        // What one of several loses, the others hold: within the budget nothing that was promised may be lost.
+        // In a cluster, the other replicas hold whatever one node loses, so within the fault budget no
+        // acknowledged data may be lost.
         let is_alone = self.world.hosts.len() == 1;
         let may_lose = is_alone && how == End::PowerCut && !self.world.is_durable && (is_frozen || !is_clean);
         self.left.cut = Some(if is_whole { Cut::Nothing } else { Cut::Unflushed });
@@ -450,10 +458,11 @@ impl Machine {
         history.losses += u64::from(may_lose);
         drop(history);
         Handle::current().restart(self.machine.id());
-        self.machine = Handle::current().get_node(self.machine.id()).expect("the machine is still there");
+        self.machine = Handle::current().get_node(self.machine.id()).expect("the machine still exists");
     }
 
-    /// What was seen of this incarnation is settled: the next one is held against it only.
+    /// Discards the observations of earlier incarnations, so that the next incarnation is compared only with
+    /// the current one.
     pub fn settle(&mut self) {
         self.left = Left::default();
         self.observe();
@@ -467,13 +476,13 @@ impl Machine {
                 Ok(dump) => {
                     self.left.logs.insert(key(&partition), (partition.topic().to_string(), dump));
                 }
-                Err(what) => self.note(format_args!("not looked at: {what}")),
+                Err(what) => self.note(format_args!("cannot dump a log: {what}")),
             }
         }
         self.left.flushed.retain(|key, _| self.left.logs.contains_key(key));
     }
 
-    /// Stops for a while and goes on, as a process that the operating system does not schedule.
+    /// Pauses the node for `ms` milliseconds, like a process that the operating system does not schedule.
     pub async fn pause(&mut self, ms: u64) {
         self.note(format_args!("pause for {ms} ms"));
         Handle::current().pause(self.machine.id());
@@ -481,45 +490,45 @@ impl Machine {
         Handle::current().resume(self.machine.id());
     }
 
-    /// Holds the running node against everything known (O1, O2, O3, O4, O13, O15, O17, O24).
+    /// Checks the running node against the run's history (O1, O2, O3, O4, O13, O15, O17, O24).
     pub fn check(&self) {
         if let Some(node) = &self.node {
             check_node(&self.world, node, &self.logs);
         }
     }
 
-    /// The process stands still.
+    /// Suspends the node's process until `resume` is called.
     pub fn stand_still(&mut self) {
-        self.note("stands still");
+        self.note("suspended");
         if !std::mem::replace(&mut self.is_still, true) {
             self.world.history().still_nodes += 1;
         }
         Handle::current().pause(self.machine.id());
     }
 
-    /// It goes on, with old timers.
+    /// Resumes a suspended node. Its timers keep their old deadlines.
     pub fn go_on(&mut self) {
         if std::mem::take(&mut self.is_still) {
-            self.note("goes on");
+            self.note("resumed");
             self.world.history().still_nodes -= 1;
             Handle::current().resume(self.machine.id());
         }
     }
 
-    /// Whether it stands still.
+    /// Whether the node's process is suspended.
     pub const fn is_still(&self) -> bool {
         self.is_still
     }
 
-    /// What was drawn for the node that runs, or ran last: the end of its incarnation id.
+    /// Returns the random last eight bytes of the incarnation id of the current or most recent incarnation.
     pub const fn incarnation(&self) -> [u8; 8] {
         self.incarnation
     }
 
-    /// A new, empty disk takes the place of the old one. The node must not run.
+    /// Replaces the disk with a new, empty one. The node must not be running.
     pub fn wipe(&mut self) {
-        assert!(self.node.is_none(), "a disk is replaced while the node does not run");
-        self.note("gets an empty disk");
+        assert!(self.node.is_none(), "the node must be stopped before its disk is replaced");
+        self.note("disk replaced with an empty one");
         self.disk = SimDisk::new(self.rng.next_u64());
         self.meta = Arc::default();
         self.set_clock(0);
@@ -527,12 +536,12 @@ impl Machine {
     }
 }
 
-/// The rack of a node, in a cluster that has racks.
+/// Returns a node's rack name, for clusters that use racks.
 pub(crate) fn rack(id: i32) -> String {
     format!("rack-{}", id % 2)
 }
 
-/// A controller that a cluster begins with.
+/// Returns the entry for node `id` in the cluster's list of initial controllers.
 fn controller(world: &World, id: i32) -> InitialController {
     InitialController {
         id: BrokerId(id),
@@ -544,10 +553,11 @@ fn controller(world: &World, id: i32) -> InitialController {
 
 async fn listen(ip: IpAddr, port: u16, world: &World, disk: &SimDisk) -> SimListen {
     let listener = SimListen::bind(SocketAddr::new(ip, port), world.net.clone(), disk.clone()).await;
-    listener.expect("nobody else listens: the last incarnation was killed")
+    listener.expect("the port is free: the last incarnation was killed")
 }
 
-/// Runs in the node's first task, before any client can be answered.
+/// Compares the recovered logs with those from before the crash (O40). Runs in the node's first task, before
+/// any client is served.
 fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
     for (key, (topic, before)) in &left.logs {
         let id = highwater_core::ids::TopicPartition {
@@ -555,7 +565,7 @@ fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
             partition: highwater_core::ids::PartitionIndex(key.1),
         };
         let is_damaged = world.history().damaged.contains(&(node.id().0, *key));
-        // It was added after the disk had frozen, so nobody outside has heard of it.
+        // The partition was created after the disk had frozen, so no other node or client knows of it.
         let is_unborn = node.image().partition(id).is_none() && !left.flushed.contains_key(key);
         if is_damaged || is_unborn || node.image().topic_by_id(id.topic_id).is_none() {
             continue;
@@ -563,7 +573,7 @@ fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
         let Some(partition) = node.partition_table().get(id) else {
             let entry = node.partition_table().entry(id);
             if entry.is_none() && world.hosts.len() > 1 {
-                continue; // one of several opens what it holds once it hears what that is
+                continue; // a cluster node opens its partitions only after it learns its assignment
             }
             world.history().complain("O40", format_args!("{topic} {} does not open: {entry:?}", key.1));
             continue;
@@ -592,13 +602,14 @@ fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
     if left.is_loss {
         let mut history = world.history();
         history.lose_groups();
-        // Requests that left while the node was down still expect what is gone now.
+        // Requests sent while the node was down still expect the data that has now been lost.
         history.losses += 1;
     }
     check_node(world, node, logs);
 }
 
-/// Checks what a node holds by itself, and returns the logs that it has read. Damaged logs are left out.
+/// Runs the oracles that need only one node, and returns the log dumps that they read. Skips deliberately
+/// corrupted logs.
 pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition>, Result<LogDump, String>)> {
     let mut dumps = Vec::new();
     for partition in node.partition_table().all() {
@@ -621,7 +632,7 @@ pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition
         }
         match &dump {
             _ if is_compacted => {}
-            // Payments have oracles of their own.
+            // The payments topic has its own oracles.
             Ok(_) if &**topic == crate::shared::transactions::PAYMENTS => {}
             Ok(dump) => check_records(world, &partition, logs, dump),
             Err(what) => world.history().complain("O41", what),
@@ -631,7 +642,8 @@ pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition
     dumps
 }
 
-/// Compares a log with what clients wrote. Only a node that is alone must have everything that was acknowledged.
+/// Compares a log with the records that clients wrote. Only a standalone node must contain every acknowledged
+/// record.
 fn check_records(world: &World, partition: &Partition, logs: &Logs, dump: &LogDump) {
     let whole = world.store().map(|store| store.whole_log(world, partition, dump));
     let mut history = world.history();
@@ -643,7 +655,7 @@ fn check_records(world: &World, partition: &Partition, logs: &Logs, dump: &LogDu
         history.judge("O13", records::deleted_records_stay_away(&known, whole));
     }
     let mut readers = logs.partitions.lock();
-    let (batches, order) = readers.get_mut(&key(partition)).expect("it has made the dump").unjudged(dump);
+    let (batches, order) = readers.get_mut(&key(partition)).expect("the reader that produced the dump exists").unjudged(dump);
     history.judge("O17", records::only_sent_records(&known, batches));
     history.judge("O3", order.no_duplicates(partition.topic(), batches));
     history.judge("O4", order.sends_are_in_order(partition.topic(), batches));

@@ -1,7 +1,7 @@
-//! Whole nodes on madsim: the broker of production, with a simulated network, disk and clock.
+//! The full-node driver: runs the production broker on madsim, with a simulated network, disk and clock.
 //!
-//! `run` simulates one node and `cluster` several. `machine` starts and breaks a node, `workload` is what clients do, `history`
-//! is what they saw, and `sweep` runs many seeds.
+//! `run` simulates a single node, and `cluster` simulates several. `machine` starts and crashes a node,
+//! `workload` contains the clients, `history` records what they observed, and `sweep` runs many seeds.
 
 pub mod client;
 pub mod cluster;

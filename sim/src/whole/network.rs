@@ -1,11 +1,13 @@
-//! Simulated connections: madsim's TCP with resets at the worst moments, cuts, and silence behind a frozen disk.
+//! Simulated connections: madsim's TCP with added connection resets and network partitions. A node whose disk
+//! is frozen sends nothing.
 //!
-//! A reset strikes at a flush: what was written is lost and both sides hear of it, so that a request is lost before
-//! it arrives or its answer after it took effect.
+//! A reset happens at a flush: the written bytes are lost and both sides see an error. Either a request is lost
+//! before it arrives, or its response is lost after the request took effect.
 //!
-//! A cut has a direction. What is sent along it is held, as by TCP that sends again and again, and arrives once the cut
-//! is mended; connecting over it hangs, for a handshake needs both directions. madsim's own cuts would refuse new
-//! connections at once, and let an end of stream through, so that nobody could mistake silence for death.
+//! A link is blocked in one direction at a time. Data sent over a blocked link is delayed, as if TCP were
+//! retransmitting it, and arrives when the link is unblocked. Connecting hangs, because a handshake needs both
+//! directions. madsim's own partitions would reject new connections immediately and let an end of stream
+//! through, so a node could never mistake a silent peer for a dead one.
 
 use crate::shared::census::Census;
 use crate::shared::disk::SimDisk;
@@ -26,11 +28,11 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// What goes wrong between machines; shared by all connections of a run.
+/// The network faults between machines, shared by all connections of a run.
 #[derive(Debug)]
 pub struct NetFaults {
     state: Mutex<State>,
-    /// How often something arrived.
+    /// The number of reads, on any connection, that returned data.
     delivered: AtomicU64,
 }
 
@@ -38,15 +40,16 @@ pub struct NetFaults {
 struct State {
     rng: Rng,
     reset_permille: u32,
-    /// From whom to whom nothing arrives.
+    /// The blocked links, as pairs of sender and receiver.
     cuts: SortedSet<(IpAddr, IpAddr)>,
-    /// Those who wait for a cut to be mended.
+    /// The wakers of the tasks that wait for a link to be unblocked.
     held: Vec<Waker>,
     census: Census,
 }
 
 impl NetFaults {
-    /// A network whose flushes are reset so often.
+    /// Creates a network in which each flush resets its connection with probability `reset_permille`, in
+    /// thousandths.
     pub fn new(rng: Rng, reset_permille: u32) -> Arc<Self> {
         let state = State {
             rng,
@@ -58,35 +61,36 @@ impl NetFaults {
         Arc::new(Self { state: Mutex::new(state), delivered: AtomicU64::new(0) })
     }
 
-    /// From now on nothing arrives at `to` from `from`.
+    /// Blocks all traffic from `from` to `to`.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.state().cuts.insert((from, to));
     }
 
-    /// What was held between the two arrives.
+    /// Unblocks traffic from `from` to `to`, so that the delayed data arrives.
     pub fn mend(&self, from: IpAddr, to: IpAddr) {
         self.state().cuts.remove(&(from, to));
         self.release();
     }
 
-    /// Every cut is mended.
+    /// Unblocks all links.
     pub fn mend_all(&self) {
         self.state().cuts.clear();
         self.release();
     }
 
-    /// Nothing goes wrong any more.
+    /// Ends all network faults: disables resets and unblocks all links.
     pub fn heal(&self) {
         self.state().reset_permille = 0;
         self.mend_all();
     }
 
-    /// How often something arrived over a connection. What was flushed at once arrives at once.
+    /// Returns the number of reads that returned data, which approximates the number of messages. The bytes of
+    /// one flush arrive together.
     pub fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
     }
 
-    /// The forms of the requests that clients have sent.
+    /// Returns the record of which request variants the clients have sent.
     pub fn census(&self) -> Census {
         self.state().census.clone()
     }
@@ -110,7 +114,8 @@ impl NetFaults {
         self.state().cuts.contains(&(from, to))
     }
 
-    /// Whether nothing arrives; then the task is woken when something is mended.
+    /// Returns whether the link from `from` to `to` is blocked. If so, registers the task to be woken when any
+    /// link is unblocked.
     fn holds(&self, from: IpAddr, to: IpAddr, cx: &Context<'_>) -> bool {
         let mut state = self.state();
         let is_cut = state.cuts.contains(&(from, to));
@@ -120,26 +125,27 @@ impl NetFaults {
         is_cut
     }
 
-    /// Waits until both directions are open.
+    /// Waits until the link between two machines is unblocked in both directions.
     async fn both_ways(&self, one: IpAddr, other: IpAddr) {
         let is_open = |cx: &Context<'_>| !self.holds(one, other, cx) && !self.holds(other, one, cx);
         poll_fn(|cx| if is_open(cx) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }
 
-/// One side of a connection.
+/// One end of a simulated TCP connection, subject to the run's network faults.
 #[derive(Debug)]
 pub struct SimStream {
     inner: TcpStream,
     faults: Arc<NetFaults>,
-    /// This side and the other.
+    /// The IP address of this end of the connection.
     here: IpAddr,
     there: IpAddr,
-    /// The disk of a node's side: once it is frozen, nothing is sent.
+    /// The node's disk, if a node owns this end. Once the disk is frozen, the stream discards everything
+    /// written to it.
     disk: Option<SimDisk>,
     unsent: Vec<u8>,
     is_reset: bool,
-    /// Whether it sends requests of the Kafka protocol.
+    /// Whether this end sends Kafka requests, which are counted for request coverage.
     is_client: bool,
 }
 
@@ -149,7 +155,8 @@ impl SimStream {
         io::ErrorKind::ConnectionReset.into()
     }
 
-    /// Whether this side can hear nothing of the other's end.
+    /// Whether the link is blocked in either direction, so that this end cannot learn that the peer has closed
+    /// the connection.
     fn is_severed(&self) -> bool {
         self.faults.is_cut(self.here, self.there) || self.faults.is_cut(self.there, self.here)
     }
@@ -200,17 +207,17 @@ impl AsyncWrite for SimStream {
         if this.faults.strikes() {
             return Poll::Ready(Err(this.reset()));
         }
-        // madsim's stream takes any amount at once and sends at its flush.
+        // madsim's stream accepts a write of any size, and sends the data when flushed.
         let unsent = Bytes::from(std::mem::take(&mut this.unsent));
         if this.is_client {
-            this.faults.state().census.count(&unsent).expect("a client flushes whole requests");
+            this.faults.state().census.count(&unsent).expect("a client flushes complete requests");
         }
         match Pin::new(&mut this.inner).poll_write(cx, &unsent) {
             Poll::Ready(Ok(n)) => assert_eq!(n, unsent.len(), "the simulated stream is never full"),
             other => return other.map_ok(|_| ()),
         }
         match Pin::new(&mut this.inner).poll_flush(cx) {
-            // madsim tells of the other side's end whatever lies between.
+            // madsim reports a closed peer even across a blocked link, so hide the error.
             Poll::Ready(Err(_)) if this.is_severed() => Poll::Ready(Ok(())),
             flushed => flushed,
         }
@@ -223,7 +230,7 @@ impl AsyncWrite for SimStream {
 
 impl Stream for SimStream {}
 
-/// A node's listener.
+/// A node's TCP listener on the simulated network.
 #[derive(Debug)]
 pub struct SimListen {
     inner: TcpListen,
@@ -233,7 +240,7 @@ pub struct SimListen {
 }
 
 impl SimListen {
-    /// Listens on behalf of an incarnation of the node, whose disk is `disk`.
+    /// Binds a listener for one incarnation of a node. Accepted streams stop sending once `disk` is frozen.
     pub async fn bind(addr: SocketAddr, faults: Arc<NetFaults>, disk: SimDisk) -> io::Result<Self> {
         let inner = TcpListen::bind(addr, SocketOptions::default()).await?;
         Ok(Self { inner, faults, here: addr.ip(), disk })
@@ -263,14 +270,15 @@ impl Listen for SimListen {
     }
 }
 
-/// How a machine reaches others.
+/// Opens outgoing connections from one machine over the simulated network.
 #[derive(Clone, Debug)]
 pub struct SimDial {
-    /// What goes wrong on the way.
+    /// The network faults that apply to the connections.
     pub faults: Arc<NetFaults>,
-    /// Who dials.
+    /// The IP address of the connecting machine.
     pub here: IpAddr,
-    /// The disk of a node that dials.
+    /// The disk of the connecting node, or `None` for a client. Connections stop sending once the disk is
+    /// frozen.
     pub disk: Option<SimDisk>,
 }
 

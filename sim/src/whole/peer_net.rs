@@ -1,9 +1,11 @@
-//! A network between nodes in memory, for what madsim's TCP cannot do: frames that are lost, doubled or late one by one,
-//! links that are cut one way and in silence, and no connection that would give the trouble away.
+//! An in-memory network between nodes, for faults that madsim's TCP cannot simulate: individual frames are
+//! lost, duplicated or delayed, links are silently blocked in one direction, and no connection error reveals
+//! the fault.
 //!
-//! Frames take the real format on their way. What happens to each is drawn from the run's seed; what may happen is the
-//! caller's to say, link by link ([`PeerNet::set_wire`]). A node's transport is [`PeerNet::open`]; the harness tells of
-//! deaths ([`PeerNet::crash`]), for nobody else can.
+//! Frames are encoded and decoded in the real wire format. The caller sets the possible faults of each link
+//! with [`PeerNet::set_link_faults`], and the run's seed determines what happens to each frame.
+//! [`PeerNet::open`] provides a node's transport. The harness must report crashes through [`PeerNet::crash`],
+//! because the network cannot detect them.
 
 use crate::shared::rng::Rng;
 use highwater_broker::peers::{OpenPeers, PeersSetup};
@@ -21,21 +23,21 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// What may wait for one node.
+/// The maximum number of deliveries queued for one node. Further frames are dropped.
 const INBOX_FRAMES_MAX: usize = 20_000;
 
-/// What a link does to frames in one direction.
+/// The delay and faults that one direction of a link applies to frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wire {
-    /// The least and the most that a frame takes, in microseconds.
+    /// The minimum and maximum delay of a frame, in microseconds.
     pub delay_us: (u64, u64),
-    /// How many of a thousand frames are lost.
+    /// The probability that a frame is lost, in thousandths.
     pub lost_permille: u32,
-    /// How many of a thousand frames arrive twice.
+    /// The probability that a frame arrives twice, in thousandths.
     pub doubled_permille: u32,
-    /// Whether frames of one class may overtake each other.
+    /// Whether frames of the same traffic class may be reordered.
     pub reorders: bool,
-    /// Nothing gets through, and nobody is told.
+    /// Whether the link silently drops all frames and link events.
     pub is_cut: bool,
 }
 
@@ -45,7 +47,7 @@ impl Default for Wire {
     }
 }
 
-/// The network of a run.
+/// An in-memory peer network that connects the nodes of one run and injects faults into individual frames.
 #[derive(Debug)]
 pub struct PeerNet {
     state: Mutex<State>,
@@ -54,14 +56,14 @@ pub struct PeerNet {
 #[derive(Debug)]
 struct State {
     rng: Rng,
-    /// Who lives.
+    /// The endpoints of the running nodes.
     nodes: SortedMap<BrokerId, Arc<Endpoint>>,
-    /// Links that differ from the usual one.
+    /// The fault settings of the links that differ from the default, keyed by sender and receiver.
     wires: SortedMap<(BrokerId, BrokerId), Wire>,
     usual: Wire,
 }
 
-/// One life of a node, as the network knows it.
+/// The network endpoint of one incarnation of a node.
 struct Endpoint {
     identity: PeerIdentity,
     handler: Weak<dyn PeerHandler>,
@@ -79,9 +81,9 @@ impl std::fmt::Debug for Endpoint {
 struct Inbox {
     due: BinaryHeap<Reverse<Due>>,
     sequence: u64,
-    /// When the last frame of a sender and class arrives.
+    /// The arrival time of the latest frame from each sender in each traffic class.
     last: SortedMap<(BrokerId, Class), Instant>,
-    /// Whose address the node was told.
+    /// The peers whose address the node has set on its transport.
     addresses: SortedSet<BrokerId>,
     is_closed: bool,
 }
@@ -118,31 +120,31 @@ impl Ord for Due {
 }
 
 impl PeerNet {
-    /// A network whose links are all like this.
+    /// Creates a network in which every link starts with `default_faults`.
     pub fn new(rng: Rng, usual: Wire) -> Arc<Self> {
         let state = State { rng, nodes: SortedMap::new(), wires: SortedMap::new(), usual };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
-    /// What the link does from now on to what `from` sends to `to`.
+    /// Sets the faults that apply to frames from `from` to `to`.
     pub fn set_wire(&self, from: BrokerId, to: BrokerId, wire: Wire) {
         self.state.lock().wires.insert((from, to), wire);
     }
 
-    /// Loses what `from` sends to `to`, in silence.
+    /// Silently drops everything that `from` sends to `to`.
     pub fn cut(&self, from: BrokerId, to: BrokerId) {
         let mut state = self.state.lock();
         let wire = state.wire(from, to);
         state.wires.insert((from, to), Wire { is_cut: true, ..wire });
     }
 
-    /// All links are as usual again.
+    /// Resets all links to the default fault settings.
     pub fn heal(&self) {
         self.state.lock().wires.clear();
     }
 
-    /// A node died: what is on its way to it is lost, and its machine answers that nobody listens, as far as its
-    /// packets get through.
+    /// Removes a crashed node and drops the frames in flight to it. Its peers see their connections reset and
+    /// refused, unless the link to them is blocked.
     pub fn crash(&self, id: BrokerId) {
         let mut state = self.state.lock();
         let Some(dead) = state.nodes.remove(&id) else { return };
@@ -157,7 +159,8 @@ impl PeerNet {
         }
     }
 
-    /// A node's transport on this network, for [`highwater_broker::node::Platform`].
+    /// Returns a factory for a node's transport on this network, for use in
+    /// [`highwater_broker::node::Platform`].
     pub fn open(self: &Arc<Self>) -> OpenPeers {
         let net = self.clone();
         Box::new(move |setup: PeersSetup| {
@@ -197,7 +200,7 @@ impl State {
         Duration::from_micros(self.rng.within(least, most.max(least)))
     }
 
-    /// What happened to the link with `from` reaches `to`, if packets do.
+    /// Delivers to `to` an event about its link with `from`, unless that link is blocked.
     fn tell(&mut self, from: BrokerId, to: &Endpoint, event: LinkEvent) {
         let wire = self.wire(from, to.identity.id);
         if !wire.is_cut {
@@ -206,7 +209,7 @@ impl State {
         }
     }
 
-    /// Sends a frame on its way, or loses it.
+    /// Schedules the delivery of a frame, applying the link's loss, duplication and delay.
     fn carry(&mut self, from: &Endpoint, to: &Endpoint, class: Class, frame: &Frame) {
         let own = from.identity.id == to.identity.id;
         let wire = if own { Wire::default() } else { self.wire(from.identity.id, to.identity.id) };
@@ -229,7 +232,8 @@ impl Endpoint {
         self.inbox.lock().addresses.contains(&peer)
     }
 
-    /// The moment, or that of the frame before it of the same sender and class.
+    /// Returns the arrival time for a frame: `at`, or the arrival time of the previous frame of the same sender
+    /// and class if that is later.
     fn after_last(&self, from: BrokerId, class: Class, at: Instant) -> Instant {
         let mut inbox = self.inbox.lock();
         let last = inbox.last.entry((from, class)).or_insert(at);
@@ -257,7 +261,8 @@ impl Endpoint {
         self.changed.notify_one();
     }
 
-    /// Hands over what is due, until the node dies or stops.
+    /// Passes each queued frame or link event to the node's handler when it is due, until the node crashes or
+    /// stops.
     async fn deliver(&self) {
         loop {
             let next = {
@@ -292,7 +297,7 @@ impl Endpoint {
     }
 }
 
-/// A node's side of the network.
+/// One node's `PeerTransport` on the in-memory network.
 struct NetPeers {
     net: Arc<PeerNet>,
     endpoint: Arc<Endpoint>,
@@ -349,7 +354,7 @@ impl PeerTransport for NetPeers {
     fn stop(&self) {
         let mut state = self.net.state.lock();
         let id = self.endpoint.identity.id;
-        // A later life may have its place already.
+        // A later incarnation may already have replaced this endpoint.
         if state.nodes.get(&id).is_some_and(|known| Arc::ptr_eq(known, &self.endpoint)) {
             state.nodes.remove(&id);
             for other in state.nodes.values().cloned().collect::<Vec<_>>() {

@@ -1,4 +1,6 @@
-//! One run: a seed decides configuration, faults and what clients do; the outcome is a hash and perhaps a complaint.
+//! Runs one single-node simulation, and provides the harness that cluster runs also use. The seed determines
+//! the configuration, the faults and the workload. The result contains the trace's hash and the first
+//! violation, if any.
 
 use crate::shared::census::Census;
 use crate::shared::disk::DiskFaults;
@@ -18,62 +20,63 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// No run lasts longer, in simulated time.
+/// The limit on the simulated duration of a run.
 const RUN_TIME_MAX: Duration = Duration::from_secs(900);
 
-/// What a run is a function of, beside the build.
+/// The inputs of a single-node run. Together with the build, they completely determine the run.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// Decides everything that is drawn.
+    /// The seed for all random choices in the run.
     pub seed: u64,
-    /// Guards that are switched off.
+    /// The guards (safety checks in the broker) that are disabled for this run.
     pub off: Vec<Guard>,
-    /// Whether acks=all waits for the disk; drawn if not given.
+    /// Whether acks=all waits for a disk sync. `None` lets the seed decide.
     pub durable: Option<bool>,
-    /// Whether the trace is shown while the run goes.
+    /// Whether to print each trace event as it happens.
     pub is_printing: bool,
 }
 
 impl Plan {
-    /// The run of a seed with everything as it should be.
+    /// Returns the default plan for `seed`, with all guards enabled.
     pub fn of(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
 }
 
-/// What a run came to.
+/// The result of one simulation run: its hashes, its counters and the first violation, if any.
 #[derive(Clone, Debug)]
 pub struct RunResult {
-    /// The seed it ran with.
+    /// The run's seed.
     pub seed: u64,
-    /// The hash of the times and numbers in its trace, which does not depend on names or wording (O42).
+    /// The hash of the times and numbers in the run's trace, which does not depend on names or wording (O42).
     pub hash: u64,
-    /// The hash of the complete text of its trace (O42).
+    /// The hash of the complete text of the run's trace (O42).
     pub text_hash: u64,
-    /// What an oracle found wrong.
+    /// The first violation that an oracle reported, or `None` if the run passed.
     pub complaint: Option<Complaint>,
-    /// What happened how often.
+    /// The run's event counters.
     pub totals: Totals,
-    /// How often each guard held and did not.
+    /// How often each guard accepted and rejected.
     pub guards: SortedMap<Guard, guards::Count>,
-    /// The simulated time that it took.
+    /// The simulated duration of the run.
     pub simulated: Duration,
-    /// How often something arrived over a connection.
+    /// The number of reads from simulated connections that returned data.
     pub delivered: u64,
-    /// The forms of the requests that clients sent.
+    /// The request variants that the clients sent.
     pub census: Census,
-    /// What went wrong with nodes, and what they said of it.
+    /// The most recent key events of the trace: node faults and the nodes' important log messages.
     pub story: Vec<String>,
-    /// The end of its trace.
+    /// The last lines of the run's trace.
     pub tail: Vec<String>,
-    /// How to see it again.
+    /// The shell command that reproduces the run.
     pub again: String,
 }
 
 impl RunResult {
-    /// A failure as a person wants to read it: seed, oracle, what happened, how to see it again.
+    /// Formats a failure report with the seed, the violation, the preceding events and the command that
+    /// reproduces the run.
     pub fn report(&self) -> String {
-        let Some(complaint) = &self.complaint else { return format!("seed {}: no complaint", self.seed) };
+        let Some(complaint) = &self.complaint else { return format!("seed {}: no violation", self.seed) };
         format!(
             "seed {}: {} {}\n  before that:\n    {}\n  last events:\n    {}\n  again: {} -- --nocapture\n  \
              HIGHWATER_TRACE=1 prints every event",
@@ -87,17 +90,19 @@ impl RunResult {
     }
 }
 
-/// Where a run puts its world, so that what it was can be told even if it panics.
+/// The slot in which a run stores its `SimWorld`, so that the harness can report the trace and history even
+/// after a panic.
 pub(crate) type Shared = Arc<Mutex<Option<Arc<World>>>>;
 
-/// Runs a plan, on a thread of its own.
+/// Runs a single-node simulation on a dedicated thread.
 pub fn run(plan: &Plan) -> RunResult {
     let own = plan.clone();
     let again = format!("{} cargo sim --test seeds", variables("HIGHWATER_SEED", plan.seed, &plan.off));
     RunResult { again, ..on_a_thread(plan.seed, &plan.off, move |shared| whole(own, shared)) }
 }
 
-/// The environment in which a sweep runs one seed with these guards off.
+/// Returns the environment variable assignments that make a seed sweep run only `seed`, with the given guards
+/// disabled.
 pub(crate) fn variables(of_seed: &str, seed: u64, off: &[Guard]) -> String {
     if off.is_empty() {
         return format!("{of_seed}={seed}");
@@ -106,7 +111,8 @@ pub(crate) fn variables(of_seed: &str, seed: u64, off: &[Guard]) -> String {
     format!("{of_seed}={seed} HIGHWATER_OFF={}", names.join(","))
 }
 
-/// Runs a simulation with these guards off. What the standard library keeps by thread must not reach from run to run.
+/// Runs a simulation on a new thread with the given guards disabled. The new thread prevents the standard
+/// library's thread-local state from leaking between runs.
 pub(crate) fn on_a_thread<F: Future<Output = ()> + 'static>(
     seed: u64,
     off: &[Guard],
@@ -132,7 +138,7 @@ fn run_here<F: Future<Output = ()> + 'static>(
         runtime.block_on(whole(shared.clone()));
     }));
     let world = shared.lock().take();
-    let world = world.expect("a run makes its world before anything else");
+    let world = world.expect("a run creates its world before anything else");
     if let Err(payload) = ended {
         let text = payload.downcast_ref::<String>().cloned();
         let text = text.or_else(|| payload.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -173,7 +179,7 @@ async fn whole(plan: Plan, shared: Shared) {
     let ip = CLIENTS_HOST.parse().expect("an address");
     let clients = Handle::current().create_node().name("clients").ip(ip).build();
     if !machine.start().await {
-        world.history().complain("start", "an empty disk is no place to start");
+        world.history().complain("start", "the node does not start on an empty disk");
     }
     let tasks = workload::begin(&world, &clients, &mut rng).await.tasks;
     trouble(&world, &mut machine, &mut rng).await;
@@ -190,13 +196,14 @@ async fn whole(plan: Plan, shared: Shared) {
     }
     crash_and_start(&world, &mut machine, End::Kill).await;
     machine.check();
-    // Live tasks of a dropped runtime leak: end them, and let madsim notice.
+    // The live tasks of a dropped runtime leak, so kill them and give madsim time to clean up.
     Handle::current().kill(clients.id());
     machine.end(End::Kill);
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
-/// Small segments, small caches, short intervals: what is rare in production happens all the time here.
+/// Picks a random broker configuration with small segments, small caches and short intervals, so that events
+/// that are rare in production happen constantly.
 pub(crate) fn config(rng: &mut Rng, is_durable: bool) -> ConfigMap {
     let mut config = ConfigMap::new();
     let mut set = |name: &str, values: &[&str]| {
@@ -217,10 +224,10 @@ pub(crate) fn config(rng: &mut Rng, is_durable: bool) -> ConfigMap {
     config
 }
 
-/// What goes wrong, a random subset in random order with quiet times between.
+/// Injects faults from a random subset of the fault kinds, in random order and separated by fault-free periods.
 async fn trouble(world: &Arc<World>, machine: &mut Machine, rng: &mut Rng) {
     let rounds = rng.within(2, 5);
-    // About half of the kinds are off in a run.
+    // About half of the fault kinds are disabled in each run.
     let kinds: Vec<u64> = (0..10).filter(|_| rng.happens(550)).collect();
     for _ in 0..rounds {
         quiet(world, machine, rng, 30, 350).await;
@@ -269,8 +276,8 @@ async fn quiet(world: &World, machine: &mut Machine, rng: &mut Rng, ms_from: u64
     }
 }
 
-/// A disk that owes what it was asked: for a while it is slow, then perhaps it stalls; sometimes the node ends in the
-/// middle of that.
+/// Slows the disk down for a while and then possibly stalls it. Sometimes the node crashes while its disk
+/// operations are still pending.
 async fn slow_disk(world: &Arc<World>, machine: &mut Machine, rng: &mut Rng) {
     let slow = DiskFaults { slow_permille: *rng.pick(&[50, 500, 1000]), ..DiskFaults::default() };
     machine.inject(slow.clone());
@@ -295,7 +302,8 @@ async fn slow_disk(world: &Arc<World>, machine: &mut Machine, rng: &mut Rng) {
     machine.inject(DiskFaults::default());
 }
 
-/// Lets the disk stop keeping what is done to it after a drawn number of operations.
+/// Freezes the disk after a random number of operations, so that it persists no later writes. Waits briefly for
+/// the freeze to happen.
 async fn freeze(machine: &mut Machine, rng: &mut Rng) {
     let range = *rng.pick(&[3, 30, 200]);
     machine.disk().freeze_after(rng.below(range));
@@ -316,7 +324,7 @@ async fn crash_and_start(world: &World, machine: &mut Machine, end: End) {
     if machine.start().await {
         machine.settle();
     } else {
-        let why = machine.failure().unwrap_or_else(|| "it takes too long".to_owned());
+        let why = machine.failure().unwrap_or_else(|| "the start timed out".to_owned());
         world.history().complain("start", format_args!("the node does not start: {why}"));
     }
 }
@@ -332,7 +340,7 @@ async fn crash_while_starting(world: &Arc<World>, machine: &mut Machine, rng: &m
     if machine.start().await {
         machine.settle();
     } else {
-        let why = machine.failure().unwrap_or_else(|| "it takes too long".to_owned());
+        let why = machine.failure().unwrap_or_else(|| "the start timed out".to_owned());
         world.history().complain("start", format_args!("the node does not start: {why}"));
     }
 }

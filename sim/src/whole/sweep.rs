@@ -1,7 +1,7 @@
-//! Sweeps: the runs of a range of seeds, what they came to together, and how fast that was.
+//! Seed sweeps: runs a range of seeds, and summarises their results and speed.
 //!
-//! Which seeds, and which guard is removed, the environment may say; see `sim/tests/seeds.rs` and `sim/tests/cluster.rs`,
-//! which are the sweeps there are.
+//! Environment variables can select the seeds and disable guards. See the sweeps in `sim/tests/seeds.rs` and
+//! `sim/tests/cluster.rs`.
 
 use crate::shared::census::Census;
 use crate::whole::history::Totals;
@@ -12,39 +12,39 @@ use highwater_core::sorted::SortedMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How many failures are shown with the end of their traces.
+/// The maximum number of failure reports that a failed sweep includes in its panic message.
 const SHOWN_MAX: usize = 20;
 
-/// What is swept.
+/// The seeds and options of a seed sweep.
 #[derive(Clone, Debug)]
 pub struct Sweep {
     pub seeds: Range<u64>,
-    /// The guards that are switched off.
+    /// The guards (safety checks in the broker) that are disabled in every run.
     pub off: Vec<Guard>,
-    /// Whether every event is printed.
+    /// Whether to print every trace event.
     pub is_printing: bool,
-    /// Whether the runs go on after a failure.
+    /// Whether the sweep continues with the next seed after a failure.
     pub keeps_going: bool,
 }
 
-/// What the runs came to.
+/// The combined results of the runs of a seed sweep.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// How many runs there were.
+    /// The number of runs.
     pub runs: u64,
-    /// What happened how often in all of them.
+    /// The event counters, summed over all runs.
     pub totals: Totals,
-    /// How often each guard held and did not.
+    /// How often each guard accepted and rejected, summed over all runs.
     pub guards: SortedMap<Guard, Count>,
-    /// The reports of those that an oracle complained of.
+    /// The failure reports of the runs in which an oracle found a violation.
     pub failures: Vec<String>,
-    /// The simulated time of all of them.
+    /// The total simulated time of all runs.
     pub simulated: Duration,
-    /// What arrived over connections.
+    /// The number of reads from simulated connections that returned data, summed over all runs.
     pub delivered: u64,
-    /// The forms of the requests that clients sent.
+    /// The request variants that the clients sent in any run.
     pub census: Census,
-    /// The CPU time that it took.
+    /// The CPU time that the sweep used.
     pub cpu: Duration,
 }
 
@@ -53,8 +53,11 @@ fn number(text: &str) -> u64 {
 }
 
 impl Sweep {
-    /// What the environment asks for: `{variable}=n` for one seed, `{variable}S=a..b` for a range, else `unless`; and
-    /// `HIGHWATER_OFF=Guard`. `HIGHWATER_TRACE=1` prints every event, and `HIGHWATER_KEEP_GOING=1` goes on after a failure.
+    /// Reads the sweep's options from the environment. `{variable}=n` selects one seed and `{variable}S=a..b` a
+    /// range; otherwise the sweep uses `default_seeds`.
+    ///
+    /// `HIGHWATER_OFF=Guard` disables a guard, `HIGHWATER_TRACE=1` prints every event, and
+    /// `HIGHWATER_KEEP_GOING=1` continues after a failure.
     pub fn asked(variable: &str, unless: Range<u64>) -> Self {
         let single = std::env::var(variable).ok().map(|seed| number(&seed));
         let range = std::env::var(format!("{variable}S")).ok().map(|range| {
@@ -67,8 +70,8 @@ impl Sweep {
         Self { seeds, off: removed(), is_printing, keeps_going }
     }
 
-    /// Runs all of them, one after the other. Says of each what it came to: the same seed has the same hash in every
-    /// process (O42).
+    /// Runs the seeds in order and prints each run's hash and counters. A seed must produce the same hash in
+    /// every process (O42).
     pub fn run(&self, run: impl Fn(u64) -> RunResult) -> Summary {
         let cpu_time = || highwater_broker::runtime::os::cpu_time().unwrap_or_default();
         let begun = cpu_time();
@@ -88,7 +91,7 @@ fn removed() -> Vec<Guard> {
     let Ok(names) = std::env::var("HIGHWATER_OFF") else { return Vec::new() };
     let named = |name: &str| {
         let guard = Guard::ALL.iter().find(|guard| guard.name() == name);
-        *guard.unwrap_or_else(|| panic!("{name} is no guard of core/src/guard.rs"))
+        *guard.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard.rs"))
     };
     names.split(',').map(named).collect()
 }
@@ -112,7 +115,8 @@ impl Summary {
         println!("seed {}: hash {:016x}, {:?}", outcome.seed, outcome.hash, outcome.totals);
     }
 
-    /// Tells what was done, how fast, what nobody sent, and which guards rejected.
+    /// Prints the request variants that were never sent, the guard counts, the event counters and the sweep's
+    /// speed.
     pub fn print(&self) {
         for (key, forms) in self.census.unsent() {
             println!("request {key}: NEVER sent: {}", forms.join(", "));
@@ -126,7 +130,7 @@ impl Summary {
                 Some(Count { accepts, rejects }) => {
                     println!("guard {name}: {accepts} accepted, {rejects} rejected");
                 }
-                None => println!("guard {name}: NEVER asked"),
+                None => println!("guard {name}: NEVER evaluated"),
             }
         }
         println!("{} seeds: {:?}", self.runs, self.totals);
@@ -140,7 +144,7 @@ impl Summary {
         );
     }
 
-    /// Panics, with the ends of their traces, if an oracle complained of any.
+    /// Panics with the failure reports if any run had a violation.
     pub fn assert_sound(&self) {
         let shown: Vec<_> = self.failures.iter().take(SHOWN_MAX).cloned().collect();
         assert!(self.failures.is_empty(), "{} seeds failed\n{}", self.failures.len(), shown.join("\n\n"));

@@ -1,34 +1,35 @@
-//! What happened in a run, in order: hashed whole (O42), and its end kept for the report of a failure.
+//! The trace of a run: its events in order. All events are hashed (O42), and the most recent ones are retained
+//! for the failure report.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many of the last lines are kept.
+/// The number of most recent trace lines retained for the failure report.
 const KEPT_MAX: usize = 20;
 
-/// How many of the lines are kept that tell the story.
+/// The number of most recent key events retained for the failure report.
 const STORY_MAX: usize = 40;
 
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// The events of a run.
+/// The event trace of a run: hashes of all events, plus the most recent lines and key events.
 #[derive(Debug)]
 pub struct Trace {
     begun: Instant,
-    /// When the last event was noted, from the begin.
+    /// The time of the last recorded event, relative to the start of the run.
     last: Duration,
     hash: u64,
     text_hash: u64,
     kept: VecDeque<String>,
-    /// What went wrong with nodes, and what they said of it.
+    /// The most recent key events: node faults and the nodes' important log messages.
     story: VecDeque<String>,
     is_printing: bool,
 }
 
 impl Trace {
-    /// An empty trace that begins now. `is_printing` shows every line as it is noted.
+    /// Creates an empty trace that starts now. With `is_printing`, each line is printed as it is recorded.
     pub fn new(is_printing: bool) -> Self {
         Self {
             begun: Instant::now(),
@@ -41,7 +42,7 @@ impl Trace {
         }
     }
 
-    /// Notes an event at the present simulated time.
+    /// Records an event at the current simulated time.
     pub fn note(&mut self, event: impl Display) {
         self.last = self.begun.elapsed();
         let line = timed(self.last, event);
@@ -50,14 +51,14 @@ impl Trace {
         self.show(line);
     }
 
-    /// Notes an event that may explain a later complaint.
+    /// Records a key event, which may explain a later violation.
     pub fn tell(&mut self, event: impl Display) {
         self.note(event);
         self.remember();
     }
 
-    /// Notes what a node said of what happens; `is_grave` if it may explain a later complaint. The hash is that of a run in
-    /// which nobody listens.
+    /// Records a node's log message, as a key event if `is_key_event` is set. Log messages are not hashed, so
+    /// capturing them does not change the run's hash.
     pub fn hear(&mut self, message: impl Display, is_grave: bool) {
         let line = timed(self.elapsed(), message);
         self.show(line);
@@ -66,7 +67,7 @@ impl Trace {
         }
     }
 
-    /// The last line belongs to the story.
+    /// Adds the most recent trace line to the key events.
     fn remember(&mut self) {
         if self.story.len() == STORY_MAX {
             self.story.pop_front();
@@ -74,7 +75,7 @@ impl Trace {
         self.story.extend(self.kept.back().cloned());
     }
 
-    /// What went wrong with nodes, and what they said of it.
+    /// Returns the most recent key events: node faults and the nodes' important log messages.
     pub fn story(&self) -> Vec<String> {
         self.story.iter().cloned().collect()
     }
@@ -100,23 +101,24 @@ impl Trace {
         self.text_hash
     }
 
-    /// The simulated time since the beginning.
+    /// Returns the simulated time since the start of the run.
     pub fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
-    /// The simulated time up to the last event.
+    /// Returns the simulated time from the start of the run to the last event.
     pub const fn simulated(&self) -> Duration {
         self.last
     }
 
-    /// The last lines.
+    /// Returns the most recent lines of the trace.
     pub fn tail(&self) -> Vec<String> {
         self.kept.iter().cloned().collect()
     }
 }
 
-/// A line of the trace. Formatting the time as a float would take longer than all the rest.
+/// Formats a trace line with its timestamp. Uses integers, because formatting a float would cost more than the
+/// rest of tracing.
 fn timed(at: Duration, text: impl Display) -> String {
     format!("{:>5}.{:06} {text}", at.as_secs(), at.subsec_micros())
 }

@@ -1,4 +1,5 @@
-//! Holds a bucket against the pointers of the metadata: nothing is missing (O72), and nothing is left over (O73).
+//! Checks the bucket against the manifest pointers in the metadata: no referenced object is missing (O72), and
+//! no garbage remains (O73).
 
 use super::pieces::{Ledger, StoredList, StoredPiece};
 use super::store::Objects;
@@ -8,24 +9,27 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::Pointer;
 use highwater_tier::names::{ObjectName, TOPICS};
 
-/// An oracle's code, and what it saw.
+/// A failed check: the oracle's code, such as `O72`, and a description of the violation.
 pub type Complaint = (&'static str, String);
 
-/// The pointers that were looked at last. It reads each piece once.
+/// The oracle that verifies the objects referenced by committed manifest pointers (O70, O72). It remembers each
+/// partition's last checked pointer and objects, so it reads each chunk only once.
 #[derive(Debug, Default)]
 pub struct Audit {
     partitions: SortedMap<TopicPartition, (Pointer, SortedSet<ObjectName>)>,
 }
 
 impl Audit {
-    /// The pointer of a partition that was looked at last.
+    /// Returns the partition's most recently checked manifest pointer.
     pub fn seen(&self, partition: TopicPartition) -> Option<&Pointer> {
         self.partitions.get(&partition).map(|(pointer, _)| pointer)
     }
 
-    /// Looks at a committed pointer, and returns its list if the pointer is new. Without a ledger it checks only the objects.
+    /// Checks a committed manifest pointer and returns its manifest, or `None` if the pointer is unchanged.
+    /// Without `history`, checks only that the objects exist and are intact.
     ///
-    /// O72: all that it names is there, and equals the committed log. O70: its pieces tell how their transactions have ended.
+    /// O72: every referenced object exists and matches the committed log. O70: each chunk records the outcomes
+    /// of its transactions.
     pub fn pointer(
         &mut self,
         objects: &Objects,
@@ -57,20 +61,22 @@ impl Audit {
         self.partitions.retain(|partition, _| image.pointer(*partition).is_some());
     }
 
-    /// O72: no pointer names an object that was deleted. The newest committed pointers have to be looked at first.
+    /// O72: checks that no manifest pointer references the deleted object `name`. The caller must check the
+    /// newest committed pointers first.
     pub fn deleted(&self, name: &str) -> Result<(), Complaint> {
         let Some(object) = ObjectName::parse(name) else { return Ok(()) };
         match self.partitions.get(&object.partition).filter(|(_, named)| named.contains(&object)) {
             Some((pointer, _)) => Err((
                 "O72",
-                format!("{name} is deleted, and version {} of its pointer names it", pointer.version),
+                format!("{name} is deleted, but version {} of its pointer references it", pointer.version),
             )),
             None => Ok(()),
         }
     }
 }
 
-/// Versions rise, and a log that relies on the store moves only forward.
+/// Checks that the pointer's version increases, and that the start and end offsets of a tiered log do not
+/// decrease from one version to the next.
 fn follows(before: &Pointer, pointer: &Pointer) -> Result<(), String> {
     let stays_tiered = before.is_tiered() && pointer.is_tiered() && pointer.version == before.version + 1;
     let goes_back = pointer.start < before.start || pointer.end < before.end;
@@ -80,9 +86,10 @@ fn follows(before: &Pointer, pointer: &Pointer) -> Result<(), String> {
     Ok(())
 }
 
-/// O73: checks that the sweep has deleted those of these objects that nobody needs.
+/// O73: checks that garbage collection has deleted every unneeded object among `old_names`.
 ///
-/// What a present pointer names may stay, and what the present leader can still propose, and one backup of the metadata.
+/// An object may remain if a current pointer references it or the current leader can still propose it. One
+/// metadata backup may also remain.
 pub fn leftovers<'a>(
     objects: &Objects,
     image: &MetadataImage,
@@ -104,7 +111,7 @@ pub fn leftovers<'a>(
         }
         let is_needed = |object| named.contains(&object) || can_be_proposed(object);
         if name.starts_with(TOPICS) && !ObjectName::parse(name).is_some_and(is_needed) {
-            return Err(format!("nothing names {name}, and the store still has it"));
+            return Err(format!("{name} is unreferenced but still in the store"));
         }
     }
     if backups.len() > 1 {

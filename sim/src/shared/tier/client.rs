@@ -1,4 +1,4 @@
-//! A node's way to the simulated store.
+//! The client through which a node accesses the simulated object store.
 
 use super::store::{Answer, Request, SimStore};
 use bytes::Bytes;
@@ -10,23 +10,25 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The one store of a run.
+/// A shared handle to the single simulated object store of a run.
 pub type SharedStore = Arc<Mutex<SimStore>>;
 
-/// The time of a simulator. It counts from the beginning of the run, and is the same on all nodes.
+/// The simulator's clock, as the store client uses it. Time counts from the start of the run and is the same on
+/// all nodes.
 pub trait StoreClock: Debug + Send + Sync {
-    /// The present time.
+    /// Returns the simulated time since the start of the run.
     fn now(&self) -> Duration;
 
-    /// Is ready at this time.
+    /// Returns a future that completes at `deadline`.
     fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
-/// The store, as one node sees it. A request leaves when its future is polled first, as with a real store.
+/// One node's client for the simulated object store. As with a real store, a request is sent when its future is
+/// first polled.
 #[derive(Clone, Debug)]
 pub struct StoreClient {
     pub store: SharedStore,
-    /// The node, as outages name it.
+    /// The node's number, which selects the outages that apply to this client.
     pub node: usize,
     /// The simulator's clock.
     pub clock: Arc<dyn StoreClock>,
@@ -53,7 +55,7 @@ impl Store for StoreClient {
     }
 
     fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
-        assert!(range.as_ref().is_none_or(|range| !range.is_empty()), "real stores refuse an empty range");
+        assert!(range.as_ref().is_none_or(|range| !range.is_empty()), "real stores reject an empty range");
         self.ask(Request::Get { name: name.to_owned(), range }, |answer| answer.body)
     }
 

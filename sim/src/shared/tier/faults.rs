@@ -1,33 +1,36 @@
-//! What goes wrong in the simulated store: with single requests all the time, and with all of them for a while.
+//! Faults of the simulated object store: random faults of individual requests, and outages that affect all
+//! requests for a period.
 
 use crate::shared::rng::Rng;
 use highwater_tier::store::{StoreError, StoreErrorKind};
 use serde::{Deserialize, Serialize};
 
-/// How single requests fail. Each `_permille` says how many of a thousand do.
+/// The rates at which individual object store requests fail. Each `_permille` field is a probability in
+/// thousandths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StoreFaults {
-    /// The request is slow.
+    /// The probability that a request is slow.
     pub slow_permille: u32,
-    /// How long a slow request takes at most.
+    /// The maximum extra delay of a slow request in each direction, in milliseconds.
     pub slow_max_ms: u64,
-    /// It fails, and has no effect.
+    /// The probability that a request fails without taking effect.
     pub failed_permille: u32,
-    /// A PUT or DELETE takes effect, and reports a failure.
+    /// The probability that a PUT or DELETE takes effect but reports a failure.
     pub lost_answer_permille: u32,
-    /// A PUT or DELETE reports a failure, and takes effect later: a PUT also after the DELETE of its name.
+    /// The probability that a PUT or DELETE reports a failure and takes effect later. A late PUT can land after
+    /// a DELETE of the same name.
     pub late_permille: u32,
-    /// How late that is at most. A stale listing is as old at most.
+    /// The maximum delay of a late PUT or DELETE, in milliseconds. Also the maximum age of a stale listing.
     pub late_max_ms: u64,
-    /// A body ends early, or has a wrong bit.
+    /// The probability that a GET returns a body that is truncated or has a flipped bit.
     pub damaged_permille: u32,
-    /// A listing misses new objects, and shows deleted ones.
+    /// The probability that a listing is stale: it omits new objects and includes deleted ones.
     pub stale_permille: u32,
 }
 
 impl StoreFaults {
-    /// The faults of one run. About half of the kinds are off.
+    /// Picks random fault rates for one run. About half of the fault kinds are disabled.
     pub fn draw(rng: &mut Rng) -> Self {
         Self {
             slow_permille: *rng.pick(&[0, 0, 20, 200]),
@@ -42,22 +45,22 @@ impl StoreFaults {
     }
 }
 
-/// A state in which the store serves a node badly, or not at all.
+/// An outage during which the object store fails most or all of a node's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outage {
-    /// Every request fails at once.
+    /// Every request fails immediately.
     Away,
-    /// Every request fails after a long time.
+    /// Every request fails after a long timeout.
     Hangs,
-    /// Most requests fail at once.
+    /// Most requests fail immediately with a throttling error.
     Throttles,
-    /// The store refuses the node's keys.
+    /// The store rejects the node's credentials as expired.
     KeysExpired,
 }
 
 impl Outage {
-    /// Every kind.
+    /// All kinds of outage.
     pub const ALL: [Self; 4] = [Self::Away, Self::Hangs, Self::Throttles, Self::KeysExpired];
 
     pub(super) fn error(self) -> StoreError {

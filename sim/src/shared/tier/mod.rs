@@ -1,11 +1,12 @@
-//! The object store of both simulators, and the oracles that read a bucket.
+//! The simulated object store that both drivers use, and the oracles that check the contents of its bucket.
 //!
 //! ```text
 //!  node ──▶ StoreClient ──▶ SimStore { faults, outages, objects } ◀── Audit, leftovers (no faults)
 //!               └──▶ the simulator's clock
 //! ```
 //!
-//! [`SimStore`] has no clock and no runtime. It gets the time with each call, and draws the delay and the outcome of each request.
+//! [`SimStore`] has no clock and no runtime. The caller passes the time with each call, and the store picks the
+//! delay and the outcome of each request at random.
 
 mod audit;
 mod client;

@@ -1,4 +1,4 @@
-//! Reads lists and pieces out of a bucket, and compares them with what was committed.
+//! Reads manifests and chunks from the simulated bucket, and compares them with the committed log.
 
 use super::store::Objects;
 use bytes::Bytes;
@@ -10,16 +10,17 @@ use highwater_tier::memory::part_of;
 use highwater_tier::names::ObjectName;
 use highwater_tier::piece::{AbortedRange, Footer};
 
-/// A batch that was committed. Its header has the checksum of its records.
+/// A committed batch, as the oracles record it. It omits the records, which the header's checksum identifies.
 #[derive(Clone, Copy, Debug)]
 pub struct CommittedBatch {
-    /// With the offset and epoch that the log has.
+    /// The batch header, with the offset and leader epoch that the log assigned.
     pub header: BatchHeader,
-    /// Records or a marker.
+    /// Whether the batch holds records or a transaction marker.
     pub content: Content,
 }
 
-/// What was committed in one partition, as a simulator knows it without the store.
+/// The committed batches of one partition, recorded by the simulator independently of the object store. The
+/// oracles compare chunks against it.
 #[derive(Clone, Copy, Debug)]
 pub struct Ledger<'a> {
     /// All committed batches from offset 0 on, in order.
@@ -29,18 +30,19 @@ pub struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    /// The batches that have a record at or behind `from`.
+    /// Returns the batches that contain a record at or after offset `from`.
     pub fn behind(self, from: Offset) -> &'a [CommittedBatch] {
         &self.batches[self.batches.partition_point(|batch| batch.header.next_offset() <= from)..]
     }
 
-    /// The batches that have a record at or behind `from`, and before `until`.
+    /// Returns the batches that overlap the offset range `from..until`.
     pub fn within(self, from: Offset, until: Offset) -> &'a [CommittedBatch] {
         let later = self.behind(from);
         &later[..later.partition_point(|batch| batch.header.base_offset < until)]
     }
 
-    /// How the transaction of a batch has ended: the next marker of its producer says so.
+    /// Returns the outcome of a batch's transaction, which is the next marker of the same producer, or `None`
+    /// if the transaction is still open.
     pub fn outcome_of(self, batch: &BatchHeader) -> Option<Marker> {
         self.behind(batch.next_offset()).iter().find_map(|later| match later.content {
             Content::Marker(marker, _) if later.header.producer_id == batch.producer_id => Some(marker),
@@ -53,19 +55,22 @@ fn body_of(objects: &Objects, name: ObjectName) -> Result<&Bytes, String> {
     objects.get(&name.to_string()).ok_or_else(|| format!("the store lacks {name}"))
 }
 
-/// All that a pointer names.
+/// A manifest read from the bucket with all its pages expanded: everything that one manifest pointer
+/// references.
 #[derive(Debug)]
 pub struct StoredList {
-    /// The list, its pages and its pieces.
+    /// The object names of the manifest, its pages and its chunks.
     pub names: Vec<ObjectName>,
-    /// The pieces, in order and without gaps. Nobody has looked for their objects yet.
+    /// The chunk entries, in offset order and without gaps. Reading the manifest does not check that the chunk
+    /// objects exist.
     pub pieces: Vec<Entry>,
-    /// The epochs and producers at its end.
+    /// The leader epochs and producer state at the manifest's end offset.
     pub border: Border,
 }
 
 impl StoredList {
-    /// Reads the list of a pointer with all its pages, and checks the pointer's sums.
+    /// Reads the manifest that `pointer` references, with all its pages. Checks that the chunks are contiguous
+    /// and match the pointer's chunk count and byte total.
     pub fn read(objects: &Objects, partition: TopicPartition, pointer: &Pointer) -> Result<Self, String> {
         let Some(id) = pointer.list else {
             return Ok(Self { names: Vec::new(), pieces: Vec::new(), border: Border::empty(pointer.end) });
@@ -77,13 +82,13 @@ impl StoredList {
         list.add(objects, partition, &entries)?;
         if let Some(pair) = list.pieces.windows(2).find(|pair| pair[0].end != pair[1].start) {
             return Err(format!(
-                "{name}: a piece ends at {}, and the next begins at {}",
+                "{name}: a chunk ends at {}, but the next starts at {}",
                 pair[0].end, pair[1].start
             ));
         }
         let sums = (list.pieces.len() as u64, list.pieces.iter().map(|piece| piece.bytes).sum::<u64>());
         if sums != (pointer.pieces, pointer.bytes) {
-            return Err(format!("{name} has {sums:?} pieces and bytes, and its pointer is {pointer:?}"));
+            return Err(format!("{name} has {sums:?} chunks and bytes, but its pointer is {pointer:?}"));
         }
         Ok(list)
     }
@@ -102,23 +107,23 @@ impl StoredList {
         Ok(())
     }
 
-    /// Checks that the store has every object.
+    /// Checks that the store contains the manifest and all its pages and chunks.
     pub fn is_there(&self, objects: &Objects) -> Result<(), String> {
         self.names.iter().try_for_each(|name| body_of(objects, *name).map(drop))
     }
 }
 
-/// A piece whose checksums hold.
+/// A chunk that was read from the bucket and whose checksums are valid.
 #[derive(Debug)]
 pub struct StoredPiece {
-    /// Its object.
+    /// The name of the chunk's object.
     pub name: ObjectName,
     pub footer: Footer,
     pub batches: Vec<(BatchHeader, Bytes)>,
 }
 
 impl StoredPiece {
-    /// Reads the piece that an entry names.
+    /// Reads the chunk that a manifest entry references, and verifies its checksums.
     pub fn read(objects: &Objects, partition: TopicPartition, entry: &Entry) -> Result<Self, String> {
         let name = entry.name(partition);
         let body = body_of(objects, name)?;
@@ -139,7 +144,8 @@ impl StoredPiece {
         Ok(Self { name, footer, batches })
     }
 
-    /// Checks that it has the committed batches of its offsets, and no others. A piece of lost records has none.
+    /// Checks that the chunk contains exactly the committed batches of its offset range. A placeholder chunk
+    /// for lost records contains no batches.
     pub fn equals(&self, ledger: Ledger<'_>) -> Result<(), String> {
         let Self { name, footer: Footer { start, end, .. }, .. } = self;
         let committed = ledger.within(*start, *end);
@@ -148,7 +154,7 @@ impl StoredPiece {
             let place = |header: &BatchHeader| (header.base_offset, header.leader_epoch, header.producer_id);
             let is_cleaned = ledger.is_compacted && known.as_ref().map(place) == Some(place(header));
             if known != Some(*header) && !is_cleaned {
-                return Err(format!("{name} has {header:?}, and committed is {known:?}"));
+                return Err(format!("{name} has {header:?}, but the committed batch is {known:?}"));
             }
         }
         if self.batches.len() != committed.len() && !ledger.is_compacted && !self.footer.is_lost() {
@@ -158,7 +164,7 @@ impl StoredPiece {
         Ok(())
     }
 
-    /// Whether its footer tells a reader to skip this batch.
+    /// Whether the chunk's footer marks `batch` as part of an aborted transaction.
     pub fn is_aborted(&self, batch: &BatchHeader) -> bool {
         let covers = |range: &AbortedRange| {
             range.producer_id == batch.producer_id
@@ -167,7 +173,8 @@ impl StoredPiece {
         batch.attributes.is_transactional() && self.footer.aborted.iter().any(covers)
     }
 
-    /// Checks that it can be read alone: its transactions have ended, and its footer names exactly the aborted ones.
+    /// Checks that the chunk is self-contained: all its transactions have ended, and its footer lists exactly
+    /// the aborted ones.
     pub fn tells_outcomes(&self, ledger: Ledger<'_>) -> Result<(), String> {
         for (header, _) in &self.batches {
             let has_records = !header.attributes.is_control() && header.record_count > 0;
@@ -177,8 +184,8 @@ impl StoredPiece {
             let what = match (ledger.outcome_of(header), self.is_aborted(header)) {
                 (Some(Marker::Commit), false) | (Some(Marker::Abort), true) => continue,
                 (None, _) => "is still open",
-                (Some(Marker::Commit), true) => "is committed, and the piece calls it aborted",
-                (Some(Marker::Abort), false) => "is aborted, and the piece does not say so",
+                (Some(Marker::Commit), true) => "is committed, but the chunk marks it as aborted",
+                (Some(Marker::Abort), false) => "is aborted, but the chunk does not mark it as aborted",
             };
             return Err(format!("{}: the transaction at offset {} {what}", self.name, header.base_offset));
         }

@@ -1,4 +1,5 @@
-//! O75: plans a restore from a copy of the bucket, and compares the logs that it would give with those that were committed.
+//! O75: plans a restore from a copy of the bucket, and compares the logs that the restore would produce with
+//! the committed logs.
 
 use super::pieces::{CommittedBatch, Ledger, StoredList, StoredPiece};
 use super::store::Objects;
@@ -17,9 +18,10 @@ use highwater_tier::backup;
 use highwater_tier::memory::{MemoryStore, finish};
 use highwater_tier::restore::{self, Options, PartitionEnd, Plan, Progress, Scope};
 
-/// Checks a restore from the newest backup, and returns whether there is one. It writes its repairs into `copy`.
+/// Checks a restore from the newest backup, and returns `false` if no backup exists. Writes the restore's
+/// repairs into `copy`.
 ///
-/// `ledger_of` has none for a partition that may have lost records.
+/// `history_of` returns `None` for a partition that may have lost records.
 pub fn restore_is_sound<'a>(
     copy: &MemoryStore,
     now: Timestamp,
@@ -51,7 +53,7 @@ async fn plan_restore(copy: &MemoryStore, now: Timestamp) -> Result<Option<(Meta
         metadata_offset: Offset::ZERO,
         compacts_by_default: false,
         downloads_all: false,
-        // Both ways through a partition get their turn, without a draw.
+        // Exercises both ways of checking a partition without consuming a random number.
         checks_all: chosen.backup.name.offset.0 % 2 == 0,
         now,
         random: 0,
@@ -66,7 +68,8 @@ async fn plan_restore(copy: &MemoryStore, now: Timestamp) -> Result<Option<(Meta
     Ok(Some((chosen.backup.image, plan)))
 }
 
-/// The batches of a restored partition: committed ones up to the backup's end, and then repairs that end every transaction.
+/// Checks and returns the batches of a restored partition: the committed batches up to the backup's end offset,
+/// followed by repairs that end every open transaction.
 fn restored_log(
     objects: &Objects,
     end: &PartitionEnd,
@@ -105,7 +108,7 @@ fn restored_log(
     Ok(batches.into_iter().map(|(_, bytes)| bytes).collect())
 }
 
-/// The state that a coordinator would load.
+/// Replays `batches` and returns the durable state that coordinator `C` would load from them.
 fn replay<C: Coordinator>(batches: &[Bytes]) -> Result<C::Durable, String> {
     let mut durable = C::Durable::default();
     for batch in batches {
@@ -120,7 +123,8 @@ fn saved_end(image: &MetadataImage, partition: TopicPartition) -> Offset {
     image.pointer(partition).map_or(Offset::ZERO, |pointer| pointer.end)
 }
 
-/// No group would skip the records that the new cluster gets first.
+/// Checks that no committed group offset lies past the end of its restored partition. Such a group would skip
+/// the first records written to the new cluster.
 fn groups_fit(image: &MetadataImage, batches: &[Bytes]) -> Result<(), String> {
     for (group, topics) in &replay::<GroupCoordinator>(batches)?.offsets {
         for (name, offsets) in topics {
@@ -140,6 +144,7 @@ fn groups_fit(image: &MetadataImage, batches: &[Bytes]) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that no share partition's start offset lies past the end of its restored partition.
 fn share_groups_fit(image: &MetadataImage, batches: &[Bytes]) -> Result<(), String> {
     for (key, kept) in &replay::<ShareStateCoordinator>(batches)? {
         let is_restored = image.topic_by_id(key.partition.topic_id).is_some();

@@ -1,4 +1,5 @@
-//! The model of an object store. A request takes effect at one moment, and is answered at another.
+//! A model of an object store. Each request takes effect at one simulated time, and its response arrives at
+//! another.
 
 use super::faults::{Outage, StoreFaults};
 use crate::shared::rng::Rng;
@@ -11,13 +12,13 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long a request hangs. The client of a real store gives up, too.
+/// How long a request hangs before it fails. A real store's client also times out.
 const HANG: Duration = Duration::from_secs(4);
 
-/// Of a thousand requests, a store that throttles refuses so many.
+/// The share of requests that a throttling store rejects, in thousandths.
 const THROTTLED_PERMILLE: u32 = 800;
 
-/// The objects of a bucket, by name.
+/// The bodies of a bucket's objects, keyed by object name.
 pub type Objects = SortedMap<String, Bytes>;
 
 #[derive(Clone, Debug)]
@@ -35,7 +36,8 @@ impl Request {
     }
 }
 
-/// What a request returns. The fields that are not for its kind are empty.
+/// The result of a successful store request. A GET fills `body` and a LIST fills `listed`; unused fields are
+/// empty.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answer {
     pub(super) body: Bytes,
@@ -44,23 +46,23 @@ pub(super) struct Answer {
 
 type AnswerSlot = Arc<OnceLock<Result<Answer, StoreError>>>;
 
-/// A request on its way. It takes effect even if the ticket is dropped.
+/// A handle to a store request in flight. The request takes effect even if the handle is dropped.
 #[derive(Debug)]
 pub(super) struct Ticket {
     pub(super) answered_at: Duration,
     answer: AnswerSlot,
 }
 
-/// A request that has not taken effect yet.
+/// A store request that is scheduled to take effect at a later simulated time.
 #[derive(Debug)]
 struct Planned {
     request: Request,
-    /// It was sent before the faults ended.
+    /// Whether the request was sent before fault injection ended.
     is_of_faulty_time: bool,
     answer: AnswerSlot,
 }
 
-/// A change of an object, which a stale listing does not show yet.
+/// A recent write or deletion of an object, recorded so that a stale listing can show the earlier state.
 #[derive(Debug)]
 struct Change {
     at: Duration,
@@ -68,31 +70,32 @@ struct Change {
     bytes_before: Option<u64>,
 }
 
-/// What the store was asked.
+/// Counters of the requests that the simulated store has served.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct StoreTotals {
-    /// Objects that were written.
+    /// The number of objects written.
     pub puts: u64,
-    /// Bodies that were read.
+    /// The number of successful GET requests.
     pub gets: u64,
-    /// Objects that were deleted.
+    /// The number of objects deleted.
     pub deletes: u64,
-    /// Requests that met a fault or an outage.
+    /// The number of requests affected by a fault or an outage.
     pub faults: u64,
 }
 
-/// A bucket with faults. Times count from the beginning of the run, and never go back.
+/// A simulated bucket with fault injection. Callers pass times that count from the start of the run and never
+/// decrease.
 #[derive(Debug)]
 pub struct SimStore {
     rng: Rng,
     faults: StoreFaults,
-    /// By node; `None` stands for all of them.
+    /// The active outages, keyed by node. The key `None` applies to all nodes.
     outages: SortedMap<Option<usize>, Outage>,
     is_calm: bool,
     objects: Objects,
-    /// Objects that somebody has deleted, and that an operator will put back.
+    /// The objects that appear deleted to nodes until a simulated operator restores them.
     missing: SortedSet<String>,
-    /// Objects whose PUT was sent before the faults ended.
+    /// The names of the objects whose PUT was sent before fault injection ended.
     of_faulty_time: SortedSet<String>,
     planned: SortedMap<(Duration, u64), Planned>,
     requests: u64,
@@ -102,7 +105,7 @@ pub struct SimStore {
 }
 
 impl SimStore {
-    /// An empty bucket.
+    /// Creates an empty bucket.
     pub fn new(rng: Rng, faults: StoreFaults) -> Self {
         Self {
             rng,
@@ -120,13 +123,15 @@ impl SimStore {
         }
     }
 
-    /// The same with the objects of a lost cluster. Like all that is written before the faults end, they must not stay for ever.
+    /// Fills the bucket with the objects of a lost cluster. Like all objects written before fault injection
+    /// ends, they must eventually be garbage collected unless they are needed.
     #[must_use]
     pub fn with_objects(self, objects: Objects) -> Self {
         Self { of_faulty_time: objects.keys().cloned().collect(), objects, ..self }
     }
 
-    /// Begins or ends an outage for one node, or with `None` one for all nodes.
+    /// Starts an outage, or ends it if `outage` is `None`. It applies to `node`, or to all nodes if `node` is
+    /// `None`.
     pub fn set_outage(&mut self, node: Option<usize>, outage: Option<Outage>) {
         match outage {
             Some(outage) => self.outages.insert(node, outage),
@@ -134,7 +139,8 @@ impl SimStore {
         };
     }
 
-    /// Somebody deletes one of the objects below `prefix`. Nodes miss it until [`SimStore::put_back`], and oracles do not.
+    /// Simulates the accidental deletion of one object under `prefix`, selected by `pick`, and returns its
+    /// name. Nodes cannot see the object until [`SimStore::restore_hidden_objects`], but oracles can.
     pub fn take_away(&mut self, prefix: &str, pick: usize) -> Option<String> {
         let names: Vec<_> = self.objects.keys().filter(|name| name.starts_with(prefix)).collect();
         let name = names[pick.checked_rem(names.len())?].clone();
@@ -142,17 +148,18 @@ impl SimStore {
         Some(name)
     }
 
-    /// An operator recovers what was taken away from the bucket's versions.
+    /// Makes all hidden objects visible again, as an operator would by recovering them from the bucket's
+    /// version history.
     pub fn put_back(&mut self) {
         self.missing.clear();
     }
 
-    /// Somebody deletes an object for good.
+    /// Deletes an object permanently, as an actor outside the cluster would.
     pub fn destroy(&mut self, name: &str) {
         self.objects.remove(name);
     }
 
-    /// Ends all faults. Requests that are late already still take effect.
+    /// Ends all faults and outages. Requests that are already delayed still take effect.
     pub fn calm(&mut self) {
         self.is_calm = true;
         self.faults = StoreFaults::default();
@@ -160,43 +167,44 @@ impl SimStore {
         self.put_back();
     }
 
-    /// The objects as they are, without any fault.
+    /// Returns the bucket's true contents, unaffected by faults.
     pub const fn objects(&self) -> &Objects {
         &self.objects
     }
 
-    /// A copy of the bucket that never fails.
+    /// Returns a copy of the bucket as an in-memory store without faults.
     pub fn copy(&self) -> MemoryStore {
         MemoryStore::with(self.objects.iter().map(|(name, body)| (name.clone(), body.clone())))
     }
 
-    /// The objects whose PUT was sent before the faults ended. `None` while a request of that time is still on its way.
+    /// Returns the names of the objects whose PUT was sent before fault injection ended. Returns `None` until
+    /// it has ended and all requests sent before then have taken effect.
     pub fn of_faulty_time(&self) -> Option<impl Iterator<Item = &str>> {
         let is_complete = self.is_calm && !self.planned.values().any(|planned| planned.is_of_faulty_time);
         is_complete.then(|| self.of_faulty_time.iter().map(String::as_str))
     }
 
-    /// The objects that requests have deleted since the last call.
+    /// Returns the names of the objects that DELETE requests have removed since the last call.
     pub fn take_deleted(&mut self) -> Vec<String> {
         std::mem::take(&mut self.deleted)
     }
 
-    /// What the store was asked so far.
+    /// Returns the request counters so far.
     pub const fn totals(&self) -> StoreTotals {
         self.totals
     }
 
-    /// Lets all requests take effect that are due by now.
+    /// Applies all scheduled requests that are due at or before `now`.
     pub fn advance(&mut self, now: Duration) {
         while self.planned.keys().next().is_some_and(|(at, _)| *at <= now) {
-            let ((at, _), planned) = self.planned.pop_first().expect("the first was looked at");
+            let ((at, _), planned) = self.planned.pop_first().expect("the loop condition saw a first entry");
             let answer = self.serve(at, planned.request, planned.is_of_faulty_time);
-            // A request whose answer is lost has its error already.
+            // If the response is lost, the slot already holds an error.
             let _ = planned.answer.set(answer);
         }
     }
 
-    /// A node sends a request.
+    /// Accepts a request from `node`, picks its delays and fault, and schedules its effect.
     pub(super) fn begin(&mut self, now: Duration, node: usize, request: Request) -> Ticket {
         self.advance(now);
         let way_there = self.draw_delay();
@@ -221,7 +229,7 @@ impl SimStore {
         }
         if let Some(error) = error {
             self.totals.faults += 1;
-            ticket.answer.set(Err(error)).expect("the ticket is new");
+            ticket.answer.set(Err(error)).expect("the response slot is empty");
         }
         if let Some(at) = effect_at {
             self.requests += 1;
@@ -232,17 +240,17 @@ impl SimStore {
         ticket
     }
 
-    /// The answer to a request, once its time has come.
+    /// Returns the result of a request. The client calls this once the request's response time is reached.
     pub(super) fn finish(&mut self, now: Duration, ticket: &Ticket) -> Result<Answer, StoreError> {
         self.advance(now.max(ticket.answered_at));
-        ticket.answer.get().expect("a request fails, or takes effect before it is answered").clone()
+        ticket.answer.get().expect("a request fails, or takes effect before its response arrives").clone()
     }
 
     fn draw_ms(&mut self, max: u64) -> Duration {
         Duration::from_millis(self.rng.within(0, max))
     }
 
-    /// How long one way takes.
+    /// Picks a random one-way network delay.
     fn draw_delay(&mut self) -> Duration {
         let usual = Duration::from_micros(self.rng.within(200, 4_000));
         if self.rng.happens(self.faults.slow_permille / 2) {
@@ -332,7 +340,7 @@ impl SimStore {
                 };
             }
         }
-        // A run has few objects, and its listings need several pages all the same.
+        // A run has few objects, so use small pages at times to exercise pagination.
         let page = *self.rng.pick(&[40, LISTED_MAX, LISTED_MAX]);
         sizes.into_iter().take(page).map(|(name, bytes)| Listed { name, bytes }).collect()
     }

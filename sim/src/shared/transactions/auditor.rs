@@ -1,4 +1,5 @@
-//! Reads both topics all the time, and once more from their beginning when the payers have ended (O30, O31).
+//! The auditor client. It reads the payments and receipts topics continuously, and once more from the start
+//! after the payers have finished (O30, O31).
 
 use super::writer::NOBODY;
 use super::{Ask, Ledger, NamedPartition, PAYMENTS, RECEIPTS, Step, Told, What};
@@ -11,7 +12,7 @@ const PAYERS: usize = 2;
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
     positions: [Offset; 4],
-    /// Which lanes had nothing left, and no open transaction, at the last look.
+    /// For each audited partition, whether the last fetch reached the end and found no open transaction.
     are_read: [bool; 4],
     turn: usize,
     is_last_reading: bool,
@@ -44,13 +45,15 @@ impl Auditor {
         }))
     }
 
+    /// Describes the condition that the auditor is still waiting for, or returns `None` if the audit is
+    /// complete.
     fn awaits(&self, ledger: &Ledger) -> Option<String> {
         if !self.is_last_reading {
             return Some("a payer's transaction does not end".to_owned());
         }
         match self.are_read.iter().position(|is_read| !is_read) {
             Some(at) => Some(format!(
-                "readers of committed records get no further than {} in {:?}",
+                "readers of committed records do not advance past {} in {:?}",
                 self.positions[at], LANES[at]
             )),
             None => ledger.uncopied().map(|payment| format!("payment {payment} has no receipt")),

@@ -1,8 +1,9 @@
-//! What the clients of transactions did and saw, and the oracles O26 to O30 over it.
+//! The history of the transactional workload, and the oracles O26 to O30 that check it.
 //!
-//! As in Jepsen's checker: values are unique, offsets have gaps, and a transaction without an answer counts as committed once one
-//! of its records is read. No record may be read before its commit was sent, so reads cannot form a cycle (G1c).
-//! The markers in the logs must tell the same story as the writers and the readers.
+//! As in Jepsen's checker, values are unique, offsets may have gaps, and a transaction whose commit received no
+//! response counts as committed once one of its records is read. No record may be read before its commit was
+//! sent, so reads cannot form a cycle (G1c). The markers in the logs must be consistent with what the writers
+//! and the readers observed.
 
 use super::model::{self, Batch, Log};
 use super::{Entry, NamedPartition, PAYMENTS, Read};
@@ -12,39 +13,43 @@ use highwater_core::coordinator::Producer;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// What is known of one transaction.
+/// The evidence that clients have collected about the outcome of one transaction.
 #[derive(Debug, Default)]
 struct Fate {
     is_commit_sent: bool,
-    /// Its commit was acknowledged, or one of its records or commit markers was read.
+    /// Whether the commit was acknowledged, or a client read one of the transaction's records or commit
+    /// markers.
     is_committed: bool,
-    /// A partition in which an abort marker follows its records.
+    /// A partition in which an abort marker follows the transaction's records.
     aborted_in: Option<NamedPartition>,
-    /// An acknowledged record that a reader has passed without getting it.
+    /// The position of an acknowledged record of this transaction that a reader passed without receiving it.
     skipped: Option<(NamedPartition, Offset)>,
 }
 
+/// The record of what the transactional clients sent and received. It checks the oracles as events are
+/// recorded.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The first oracle that complained.
+    /// The first violation found: the oracle's code and a description.
     pub(crate) complaint: Option<(&'static str, String)>,
-    /// The faults are over: payers end.
+    /// Whether fault injection has ended, which tells the payers to finish.
     pub(crate) is_calm: bool,
-    /// What the auditor waits for; empty before it begins.
+    /// A description of the condition that the auditor is waiting for. Empty until fault injection has ended.
     pub(crate) awaited: String,
-    /// The auditor has read everything.
+    /// Whether the auditor has read all records and found a receipt for every payment.
     pub(crate) is_closed: bool,
     pub(super) payers_ended: usize,
-    /// How many payers there are beside the usual two.
+    /// The number of slow payers that run in addition to the usual two payers.
     pub(super) dawdlers: usize,
     fates: Vec<Fate>,
     payment_last: u32,
     acknowledged: SortedMap<(NamedPartition, Offset), Entry>,
-    /// Where each payment was read, and where its receipt.
+    /// The partition and offset at which each payment or receipt was first read, keyed by topic and payment
+    /// number.
     read: SortedMap<(&'static str, u32), (i32, Offset)>,
-    /// What readers have seen of the payments.
+    /// The transaction state of each payments partition, built from the batches that readers fetched.
     logs: SortedMap<NamedPartition, Log>,
-    /// Every epoch that InitProducerId gave.
+    /// Every producer id and epoch that InitProducerId has returned.
     epochs: SortedSet<Producer>,
 }
 
@@ -53,7 +58,7 @@ impl Ledger {
         self.complaint.get_or_insert((oracle, what));
     }
 
-    /// How many transactions were committed.
+    /// Returns the number of transactions known to be committed.
     pub(crate) fn committed(&self) -> u64 {
         self.fates.iter().filter(|fate| fate.is_committed).count() as u64
     }
@@ -68,7 +73,7 @@ impl Ledger {
         self.payment_last
     }
 
-    /// O22: an epoch has one owner.
+    /// Records an InitProducerId result. O22: no two producers may receive the same id and epoch.
     pub(super) fn initialised(&mut self, producer: Producer) {
         if !self.epochs.insert(producer) {
             self.complain("O22", format!("two producers were given {producer:?}"));
@@ -96,28 +101,31 @@ impl Ledger {
         self.learn(transaction, |fate| fate.is_committed = true);
     }
 
-    /// O26: all of a transaction or nothing. O27: nothing before its commit.
+    /// Applies new evidence to a transaction and checks it. O26: a transaction is atomic. O27: none of it is
+    /// visible before its commit is sent.
     fn learn(&mut self, transaction: u32, learn: impl FnOnce(&mut Fate)) {
         let fate = &mut self.fates[transaction as usize];
         learn(fate);
         let (oracle, what) = match *fate {
             Fate { is_committed: true, is_commit_sent: false, .. } => {
-                ("O27", "a record or a commit marker of it is read, and nobody has committed it".to_owned())
+                ("O27", "one of its records or commit markers was read, but no commit was sent".to_owned())
             }
             Fate { is_committed: true, aborted_in: Some(lane), .. } => {
-                ("O26", format!("it counts as committed, and {lane:?} has its abort marker"))
+                ("O26", format!("it counts as committed, but {lane:?} has its abort marker"))
             }
             Fate { is_committed: true, skipped: Some((lane, offset)), .. } => {
-                ("O26", format!("it is committed, and readers do not get its record at {offset} of {lane:?}"))
+                ("O26", format!("it is committed, but readers do not receive its record at {offset} of {lane:?}"))
             }
             _ => return,
         };
         self.complain(oracle, format!("transaction {transaction}: {what}"));
     }
 
-    /// Learns from the markers in an answer how transactions have ended, whatever the broker says of them.
+    /// Records transaction outcomes from the markers in fetched batches, independently of the broker's list of
+    /// aborted transactions.
     fn read_markers(&mut self, lane: NamedPartition, from: Offset, batches: &[Batch]) {
-        // Compaction changes the receipts between two answers, and a copier may begin behind what was read so far.
+        // Use a scratch log for receipts, which compaction changes between two fetches, and for a copier that
+        // starts after the range read so far.
         let mut alone = Log::default();
         let known = self.logs.entry(lane).or_default();
         let log = if lane.0 == PAYMENTS && from <= known.end { known } else { &mut alone };
@@ -134,7 +142,8 @@ impl Ledger {
         }
     }
 
-    /// Takes the answer to a fetch. Returns the payments in it with their offsets, and where to read on.
+    /// Records and checks a fetch response. Returns the visible payment numbers with their offsets, and the
+    /// next offset to fetch.
     pub(super) fn fetched(
         &mut self,
         lane: NamedPartition,
@@ -150,7 +159,7 @@ impl Ledger {
         if next > from.max(read.last_stable_offset) {
             self.complain(
                 "O27",
-                format!("{lane:?} is read up to {next}, and stable up to {}", read.last_stable_offset),
+                format!("{lane:?} is read up to {next}, but is stable only up to {}", read.last_stable_offset),
             );
         }
         let passed = self.acknowledged.range((lane, from)..(lane, next));
@@ -167,7 +176,7 @@ impl Ledger {
                 self.complain(
                     "O30",
                     format!(
-                        "payment {} is twice in {}: at {first:?} and {:?}",
+                        "payment {} appears twice in {}: at {first:?} and {:?}",
                         entry.payment,
                         lane.0,
                         (lane.1, offset)
@@ -178,12 +187,12 @@ impl Ledger {
         (got.into_iter().map(|(offset, entry)| (entry.payment, offset)).collect(), next)
     }
 
-    /// Whether a record was acknowledged at this offset or behind it.
+    /// Whether a record was acknowledged at or after offset `from`.
     pub(super) fn has_more(&self, lane: NamedPartition, from: Offset) -> bool {
         self.acknowledged.range((lane, from)..(lane, Offset(i64::MAX))).next().is_some()
     }
 
-    /// A payment that was read, and whose receipt was not.
+    /// Returns the number of a payment that was read but whose receipt has not been read.
     pub(super) fn uncopied(&self) -> Option<u32> {
         let mut payments =
             self.read.keys().filter(|(topic, _)| *topic == PAYMENTS).map(|(_, payment)| *payment);
@@ -191,7 +200,8 @@ impl Ledger {
     }
 }
 
-/// O26: our own consumer gets the same records from an answer as the model does.
+/// O26: checks that Highwater's consumer library extracts the same records from a fetch response as the
+/// reference model.
 fn client_library_agrees(
     read: &Read,
     from: Offset,

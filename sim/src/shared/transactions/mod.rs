@@ -1,4 +1,5 @@
-//! The clients of transactions and their oracles, for both tiers. A client says what it asks next; its tier carries that out.
+//! The transactional workload and its oracles, shared by both drivers. Each client returns its next action, and
+//! the driver performs it.
 //!
 //! ```text
 //!  two payers ──▶ payments ──▶ two copiers with one transactional id ──▶ receipts        an auditor reads both
@@ -24,47 +25,50 @@ use std::fmt;
 use writer::{Role, Writer};
 
 pub(crate) const PAYMENTS: &str = "payments";
-/// Whole nodes compact it.
+/// The topic to which the copiers write one receipt per payment. The full-node driver configures it as
+/// compacted.
 pub(crate) const RECEIPTS: &str = "receipts";
-/// Of each of the two topics.
+/// The number of partitions in each of the payments and receipts topics.
 pub(crate) const PARTITIONS: i32 = 2;
-/// The group in which the copiers commit.
+/// The consumer group in which the copiers commit their offsets.
 pub(crate) const COPIERS: &str = "group-copiers";
 pub(crate) const TIMEOUT_MS: i32 = 2500;
-/// How many clients there are.
+/// The number of clients in the basic workload: two payers, two copiers and the auditor.
 pub(crate) const ACTORS: usize = 5;
 
-/// A topic and a partition.
+/// A topic name and a partition index.
 pub(crate) type NamedPartition = (&'static str, i32);
 
-/// A request.
+/// A request from a client of the transactional workload, which the driver sends to the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Ask {
     /// The transactional id.
     pub(crate) id: &'static str,
-    /// −1 before the first [`What::Init`].
+    /// The producer id and epoch. Both are -1 until the client's InitProducerId request succeeds.
     pub(crate) producer: Producer,
-    /// Whether the client is from before KIP-890.
+    /// Whether the client uses the transaction protocol from before KIP-890.
     pub(crate) is_old: bool,
     pub(crate) what: What,
 }
 
+/// The Kafka operation that a `TransactionRequest` performs, with its arguments.
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     Init,
     Add(SortedSet<NamedPartition>),
     AddGroup,
     Write(NamedPartition, Entry, ValidBatch),
-    /// Commits an offset of payments; perhaps in the name of a member that the group does not have.
+    /// Commits an offset of the payments topic within the transaction. With `is_unknown_member`, it uses a
+    /// member id that is not in the group.
     Hold {
         partition: i32,
         offset: Offset,
         is_stranger: bool,
     },
     End(Marker),
-    /// The stable offset of the copiers in a partition of payments.
+    /// Fetches the copier group's stable committed offset for the given partition of the payments topic.
     Offset(i32),
-    /// A fetch of committed records.
+    /// Fetches records from the given offset with `read_committed` isolation.
     Read(NamedPartition, Offset),
 }
 
@@ -78,11 +82,11 @@ impl fmt::Display for Ask {
     }
 }
 
-/// The value of a record. No two are equal.
+/// The value of a payment or receipt record. Every value in a run is unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     transaction: u32,
-    /// The number of a payment; a receipt has that of its payment.
+    /// The payment's number. A receipt carries the number of the payment that it copies.
     payment: u32,
 }
 
@@ -97,7 +101,7 @@ impl Entry {
     }
 }
 
-/// An answer without an error.
+/// A successful response to a `TransactionRequest`.
 #[derive(Debug)]
 pub(crate) enum Told {
     Done,
@@ -112,7 +116,7 @@ impl Told {
     }
 }
 
-/// The answer to a fetch.
+/// The response to a `read_committed` fetch of one partition.
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) batches: Bytes,
@@ -121,20 +125,20 @@ pub(crate) struct Read {
     pub(crate) high_watermark: Offset,
 }
 
-/// A request without an answer counts as this error.
+/// The error code that drivers report for a request that received no response.
 pub(crate) const UNANSWERED: ErrorCode = ErrorCode::RequestTimedOut;
 
-/// What a client does next.
+/// The next action of a transactional workload client, which the driver performs.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Ask(Ask),
-    /// A request for whose answer the client need not wait.
+    /// Sends a request whose response the client does not need to wait for.
     Abandon(Ask),
-    /// So many milliseconds.
+    /// Sleeps for the given number of milliseconds.
     Rest(u64),
 }
 
-/// One of the clients.
+/// A client of the transactional workload: a transactional producer or the auditor.
 #[derive(Debug)]
 pub(crate) enum Actor {
     Writer(Box<Writer>),
@@ -154,8 +158,8 @@ impl Actor {
         ]
     }
 
-    /// More payers, whose transactions stay open for a while and are often aborted. So three overlap in one partition, and the last
-    /// stable offset lies inside of aborted ones.
+    /// Creates three extra payers whose transactions stay open for a while and often abort. Three transactions
+    /// then overlap in one partition, and the last stable offset falls inside aborted transactions.
     pub(crate) fn dawdlers(rng: &mut Rng, ledger: &mut Ledger) -> Vec<Self> {
         let ids = ["dawdler-1", "dawdler-2", "dawdler-3"];
         ledger.dawdlers = ids.len();
@@ -163,7 +167,8 @@ impl Actor {
         ids.into_iter().map(dawdler).map(|writer| Self::Writer(Box::new(writer))).collect()
     }
 
-    /// `None` once it has ended. After a request, [`Actor::told`] comes before the next call.
+    /// Returns the client's next action, or `None` once the client has finished. After a request, the driver
+    /// must call [`TransactionActor::handle_response`] before it calls this again.
     pub(crate) fn next(&mut self, ledger: &mut Ledger, now: Timestamp) -> Option<Step> {
         match self {
             Self::Writer(writer) => writer.next(ledger, now),

@@ -1,7 +1,9 @@
-//! What a partition's batches say of their transactions, and what a reader of committed records makes of a broker's answer.
+//! A reference model of transactions: how a partition's markers end them, and which records a `read_committed`
+//! consumer receives from a fetch response.
 //!
-//! Both are written from KIP-98, and use nothing of the product but the format of batches. [`Log`] goes by the markers alone. The
-//! reader goes by the broker's list of aborted transactions. So the ledger can hold one against the other.
+//! Both parts are written from KIP-98, and share only the batch format with the broker.
+//! [`PartitionTransactions`] relies only on the markers, while the consumer model relies on the broker's list
+//! of aborted transactions. The history can therefore check one against the other.
 
 use super::{Entry, Read};
 use highwater_core::batch::{self, Content, Marker, TransactionNumber};
@@ -10,7 +12,7 @@ use highwater_core::sorted::SortedMap;
 
 type Complaint = (&'static str, String);
 
-/// A batch of an answer.
+/// A parsed record batch from a fetch response.
 #[derive(Debug)]
 pub(super) struct Batch {
     producer: ProducerId,
@@ -19,7 +21,8 @@ pub(super) struct Batch {
     next: Offset,
     is_control: bool,
     marker: Option<(Marker, TransactionNumber)>,
-    /// Empty for a marker, and after compaction has taken the records.
+    /// The batch's records with their offsets. Empty for a marker, and after compaction has removed the
+    /// records.
     records: Vec<(Offset, Entry)>,
 }
 
@@ -55,7 +58,8 @@ pub(super) fn batches_of(read: &Read) -> Vec<Batch> {
     each.collect()
 }
 
-/// The records that a reader at `from` gets, and where it reads on.
+/// Returns the records that a `read_committed` consumer at offset `from` receives, and the next offset to
+/// fetch.
 pub(super) fn visible(batches: &[Batch], read: &Read, from: Offset) -> (SortedMap<Offset, Entry>, Offset) {
     // An aborted transaction lasts from its first offset until its producer's next marker.
     let is_aborted = |batch: &Batch| {
@@ -75,12 +79,12 @@ pub(super) fn visible(batches: &[Batch], read: &Read, from: Offset) -> (SortedMa
 #[derive(Debug, Default)]
 struct Producer {
     epoch: Option<ProducerEpoch>,
-    /// The transaction that has records here and no marker yet.
+    /// The producer's transaction that has records in this partition but no marker yet.
     open: Option<u32>,
     last_marker: Option<TransactionNumber>,
 }
 
-/// The producers of one partition, as of a stretch of its log without gaps.
+/// The transaction state of one partition's producers, built from a contiguous range of its log.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) end: Offset,
@@ -88,9 +92,11 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Takes the batches behind its end, and returns the transactions that they end.
+    /// Applies the batches after the current end offset, and returns the transactions that they end, with their
+    /// markers.
     ///
-    /// O28: a marker lies between two transactions of a producer, and none comes twice. O29: its epoch never falls.
+    /// O28: a marker separates any two transactions of a producer, and no marker is duplicated. O29: a
+    /// producer's epoch never decreases.
     pub(super) fn extend(&mut self, batches: &[Batch]) -> Result<Vec<(u32, Marker)>, Complaint> {
         let mut ended = Vec::new();
         for batch in batches {
@@ -100,7 +106,7 @@ impl Log {
             self.end = batch.next;
             let (producer, at) = (self.producers.entry(batch.producer).or_default(), batch.first);
             if producer.epoch.replace(batch.epoch) > Some(batch.epoch) {
-                return Err(("O29", format!("the batch at {at} is of an epoch that had ended")));
+                return Err(("O29", format!("the batch at {at} has a fenced producer epoch")));
             }
             if let Some((marker, number)) = batch.marker {
                 let order = |it: TransactionNumber| (it.coordinator_epoch, it.number);

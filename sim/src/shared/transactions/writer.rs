@@ -1,4 +1,5 @@
-//! A transactional producer that commits, aborts, stands still and starts again, and whose requests sometimes come late.
+//! A transactional producer that commits, aborts, stalls and restarts, and whose requests are sometimes
+//! delayed.
 
 use super::{
     Ask, Entry, Ledger, NamedPartition, PARTITIONS, PAYMENTS, RECEIPTS, Step, TIMEOUT_MS, Told, UNANSWERED,
@@ -14,29 +15,31 @@ use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 
 pub(super) const NOBODY: Producer = Producer { id: ProducerId::NONE, epoch: ProducerEpoch(-1) };
-/// How many payments one transaction copies.
+/// The maximum number of payments that a copier copies in one transaction.
 const COPIED_MAX: usize = 8;
-/// Of a thousand payers, so many die for good.
+/// The probability, in thousandths, that a payer crashes permanently in its last transaction.
 const MORTAL_PERMILLE: u32 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Payer,
     Copier,
-    /// A copier that takes the id over now and then, while the other one lives.
+    /// A second copier that occasionally takes over the transactional id while the first copier is still
+    /// running.
     Rival,
 }
 
 #[derive(Debug)]
 enum Planned {
-    /// Asked until it has a final answer.
+    /// Sends the operation, and retries it until a success or a non-retriable error.
     Ask(What),
-    /// A request that the network has held back. Its sender has moved on.
+    /// Sends an earlier request as if the network had delayed it. The writer has moved on and does not act on
+    /// the response.
     Late(Ask),
-    /// A write that the abort of its transaction follows at once.
+    /// Sends a write without waiting for the response. The abort of its transaction follows immediately.
     Abandoned(What),
     Rest(u64),
-    /// The process starts anew, and knows only its transactional id.
+    /// Restarts the writer, which loses all state except its transactional id.
     Crash,
 }
 
@@ -51,20 +54,24 @@ pub(crate) struct Writer {
     sequences: SortedMap<NamedPartition, i32>,
     plan: VecDeque<Planned>,
     transaction: u32,
-    /// Whether the request on its way is a late one, and whether its epoch had ended when it left.
+    /// Whether the request in flight is delayed or abandoned. `is_fenced` says whether its epoch was already
+    /// fenced when it was sent.
     is_late: bool,
     is_fenced: bool,
-    /// An old client has to leave its epoch after a request without an answer, which may still arrive in its next transaction.
+    /// Whether the writer must call InitProducerId before its next transaction. A legacy client needs a new
+    /// epoch after a request without a response, because that request could still arrive during its next
+    /// transaction.
     needs_epoch: bool,
-    /// A request of an earlier epoch.
+    /// A request from an earlier producer epoch, saved to be sent later as a delayed request.
     stray: Option<Ask>,
-    /// The last record of each lane that was meant to be committed.
+    /// For each partition, the last record written in a transaction that was planned to commit.
     kept: SortedMap<NamedPartition, Entry>,
-    /// Whether it dies for good in its last transaction, which only the time-out can end.
+    /// Whether the writer crashes permanently in its last transaction, which only the transaction timeout can
+    /// then end.
     is_mortal: bool,
-    /// Whether a record of its present transaction was acknowledged.
+    /// Whether a record of the writer's current transaction has been acknowledged.
     has_written: bool,
-    /// Whether it rests before it ends a transaction, and not after.
+    /// Whether the writer sleeps before it ends each transaction, instead of between transactions.
     dawdles: bool,
 }
 
@@ -72,7 +79,8 @@ impl Writer {
     pub(super) fn new(id: &'static str, role: Role, is_old: bool, mut rng: Rng) -> Self {
         let plan =
             VecDeque::from([Planned::Rest(rng.within(1, if role == Role::Rival { 5000 } else { 50 }))]);
-        // A copy draws, so that all that it does before its death is the same with and without.
+        // Use a clone of the generator, so that this choice does not change the writer's behaviour before the
+        // crash.
         let is_mortal = role == Role::Payer && rng.clone().fork().happens(MORTAL_PERMILLE);
         Self {
             is_mortal,
@@ -137,7 +145,7 @@ impl Writer {
     }
 
     fn crash(&mut self) {
-        // The next request was on its way.
+        // Treat the next planned write as in flight at the time of the crash.
         if let Some(Planned::Ask(what @ What::Write(..))) = self.plan.pop_front() {
             self.stray = Some(self.ask(what));
         }
@@ -155,7 +163,7 @@ impl Writer {
         if self.needs_epoch {
             return self.plan.push_back(Planned::Ask(What::Init));
         }
-        // A transaction that follows at once meets the markers of the one before.
+        // Without this sleep, the next transaction races with the markers of the previous one.
         if self.rng.happens(600) && !ledger.is_calm && !self.dawdles {
             self.plan.push_back(Planned::Rest(self.rng.within(1, 900)));
         }
@@ -201,7 +209,8 @@ impl Writer {
         if marker == Marker::Commit {
             self.kept.insert(lane, entry);
         }
-        // An aborted record has the key of a committed one, which compaction must not drop for it.
+        // An aborted record reuses the key of a committed record. Compaction must not drop the committed record
+        // in its favour.
         let key = self.kept.get(&lane).unwrap_or(&entry).bytes();
         let sequence = self.sequences.entry(lane).or_default();
         let mut builder = Builder::new(Codec::None)
@@ -212,7 +221,8 @@ impl Writer {
         What::Write(lane, entry, builder.build())
     }
 
-    /// Adds to the plan of a transaction what goes wrong in clients.
+    /// Randomly adds a client-side fault to the planned transaction: a stall near the timeout, a crash, a
+    /// delayed or abandoned request, or a reused sequence number.
     fn disturb(&mut self, ledger: &mut Ledger, lane: NamedPartition, marker: Marker) {
         let at = self.rng.within(1, self.plan.len() as u64 - 1) as usize;
         match self.rng.below(30) {
@@ -228,7 +238,8 @@ impl Writer {
                 self.plan.extend([Planned::Rest(self.rng.within(0, 20)), Planned::Late(self.ask(write))]);
                 self.needs_epoch |= self.is_old;
             }
-            // It takes the aborted record for one that never arrived (ID-03).
+            // A legacy client assumes that the aborted record never arrived, and reuses its sequence number
+            // (ID-03).
             22..26 if marker == Marker::Abort => {
                 *self.sequences.entry(lane).or_default() -= i32::from(self.is_old);
             }
@@ -246,9 +257,10 @@ impl Writer {
     }
 
     pub(super) fn told(&mut self, ledger: &mut Ledger, ask: Ask, answer: Result<Told, ErrorCode>) {
-        // A deposed leader may still call a batch a duplicate, but it appends nothing that is acknowledged.
+        // A deposed leader may still report a batch as a duplicate, but none of its new appends are
+        // acknowledged.
         if let (What::Write(..), Ok(_), true, true) = (&ask.what, &answer, self.is_fenced, self.is_late) {
-            ledger.complain("O29", format!("{ask} is taken after its epoch has ended"));
+            ledger.complain("O29", format!("{ask} was accepted after its epoch was fenced"));
         }
         match answer {
             _ if self.is_late => {}
@@ -260,7 +272,7 @@ impl Writer {
             }
             Err(ErrorCode::ProducerFenced) if matches!(ask.what, What::Init) => self.crash(),
             Err(ErrorCode::InvalidTxnState) if matches!(ask.what, What::End(_)) => {
-                ledger.complain("O25", format!("{ask} gets INVALID_TXN_STATE, which ends a client"));
+                ledger.complain("O25", format!("{ask} failed with INVALID_TXN_STATE, which is fatal for a client"));
             }
             Err(_) => {
                 self.plan.clear();
@@ -290,7 +302,7 @@ impl Writer {
                 ledger.written(lane, offset, entry);
             }
             (What::Hold { is_stranger: true, .. }, _) => {
-                ledger.complain("O22", format!("{ask} is taken from a member that the group does not have"));
+                ledger.complain("O22", format!("{ask} was accepted from a member that is not in the group"));
             }
             (&What::End(marker), _) => {
                 self.has_written = false;

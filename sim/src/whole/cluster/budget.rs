@@ -1,38 +1,44 @@
-//! What may be lost so that nothing that was promised is: the bound of KIP-966.
+//! The fault budget: which combinations of faults cannot lose acknowledged records, according to KIP-966.
 //!
-//! What is lost of the records of one partition (power cuts where acks do not wait for the disk, empty disks) concerns one
-//! replica at a time, which is `min.insync.replicas` - 1, and one disk in a run, for it was a voter's. Where acks wait for
-//! the disk a power cut loses nothing, and yet the controller must suppose that it does: whoever comes back from one
-//! leads only where nobody else is left. So all nodes may lose power together, but not while a disk is lost: the last one
-//! that is left could be that disk's. Anything may be down or cut off meanwhile.
+//! Only one replica at a time, which is `min.insync.replicas` - 1, may lose records. That happens through an
+//! empty disk, or through a power loss when acks do not wait for the disk. Only one disk may be lost in a run,
+//! because it belonged to a voter.
 //!
-//! A killed process has lost nothing either, but cannot always prove it: if its disk failed when it was to remember its
-//! registration, it leaves ISR and ELR like one whose machine lost power. So until the controller hears of a new disk nobody
-//! else dies: whom it takes for the last complete one could be blank.
+//! When acks wait for the disk, a power loss loses nothing, but the controller must still assume that it did:
+//! such a node leads only if no other replica is left. All nodes may therefore lose power together, but not
+//! while a disk is lost, because the last remaining replica could be the one on that disk. Any node may be down
+//! or partitioned at any time.
 //!
-//! A log that fails is as good as lost: it counts for nothing in what its partition may elect until it is in sync again,
-//! so that a second node's loss would be one too many (the disk of that second one need not have failed for it).
+//! A killed process has lost nothing either, but cannot always prove it. If its disk failed while it was
+//! persisting its registration, it leaves the ISR and ELR as if it had lost power. No other node may therefore
+//! crash until the controller learns of a replaced disk: the replica that the controller considers the last
+//! complete one could be empty.
+//!
+//! A failed log counts as lost. It cannot be elected until it is in sync again, so a loss on a second node
+//! would exceed the budget, even if that second node's disk has not failed.
 
 use crate::whole::machine::End;
 use highwater_core::sorted::SortedSet;
 
-/// Who lost what, and has not caught up everywhere since.
+/// Limits fault injection so that no acknowledged record can be lost. Tracks the nodes that have suffered a
+/// loss and have not yet caught up in all their partitions.
 #[derive(Clone, Debug)]
 pub(super) struct Budget {
     nodes: usize,
     is_durable: bool,
-    /// What was not flushed, or the whole disk.
+    /// The one node that may have lost unflushed records or its entire disk.
     lossy: Option<i32>,
-    /// Power, and nothing that was promised.
+    /// The nodes that lost power with durable acks, and so lost no acknowledged records.
     unclean: SortedSet<i32>,
-    /// A machine that got an empty disk is no voter any more: one of them is enough for a run.
+    /// Whether a disk was replaced in this run. A machine with an empty disk is no longer a voter, so a run
+    /// allows only one replacement.
     is_wiped: bool,
-    /// Whose new disk the metadata do not know yet.
+    /// The node whose replacement disk is not yet registered in the metadata.
     unheard_disk: Option<i32>,
 }
 
 impl Budget {
-    /// Nobody has lost anything. `is_durable` says whether acks wait for the disk.
+    /// Creates an unused budget. `is_durable` says whether acks wait for a disk sync.
     pub(super) const fn new(nodes: usize, is_durable: bool) -> Self {
         Self {
             nodes,
@@ -44,39 +50,39 @@ impl Budget {
         }
     }
 
-    /// The end that a node may come to: a power cut only if that is not too much.
+    /// Returns `kind`, or a plain kill if a power loss of `node` would exceed the budget.
     pub(super) fn bound(&self, node: i32, how: End) -> End {
         let is_first = self.lossy.is_none_or(|lossy| lossy == node);
         let may_lose_power = is_first && (self.is_durable || self.nodes >= 3);
         if may_lose_power { how } else { End::Kill }
     }
 
-    /// The end that all nodes may come to at once.
+    /// Returns the most severe kind of crash that all nodes can suffer simultaneously within the budget.
     pub(super) fn bound_all(&self) -> End {
         if self.is_durable && self.lossy.is_none() { End::PowerCut } else { End::Kill }
     }
 
-    /// Whether a node may die.
+    /// Whether `node` can crash. While a replacement disk is unregistered, only its own node can.
     pub(super) fn may_die(&self, node: i32) -> bool {
         self.unheard_disk.is_none_or(|unheard| unheard == node)
     }
 
-    /// Whether a node's disk may fail for a while, so that logs on it are given up.
+    /// Whether the disk of `node` can fail temporarily, which takes its logs offline.
     pub(super) fn may_fail_disk(&self, node: i32) -> bool {
         self.lossy.is_none_or(|lossy| lossy == node)
     }
 
-    /// A node's disk fails for a while.
+    /// Records a temporary failure of the disk of `node`.
     pub(super) const fn failed_disk(&mut self, node: i32) {
         self.lossy = Some(node);
     }
 
-    /// Whether some node may lose its disk.
+    /// Whether the budget allows any node to lose its disk.
     pub(super) fn may_lose_disk(&self) -> bool {
         self.nodes >= 3 && !self.is_wiped && self.lossy.is_none() && self.unclean.is_empty()
     }
 
-    /// A node has ended.
+    /// Records a crash of `node`. Only a power loss uses the budget.
     pub(super) fn ended(&mut self, node: i32, how: End) {
         match how {
             End::PowerCut if self.is_durable => {
@@ -87,34 +93,34 @@ impl Budget {
         }
     }
 
-    /// A node has lost its disk.
+    /// Records that the disk of `node` was replaced with an empty one.
     pub(super) fn lost_disk(&mut self, node: i32) {
         self.is_wiped = true;
         self.lossy = Some(node);
         self.unheard_disk = Some(node);
     }
 
-    /// Whether a node has lost its disk in this run.
+    /// Whether any node has lost its disk in this run.
     pub(super) const fn has_lost_disk(&self) -> bool {
         self.is_wiped
     }
 
-    /// Whose new disk the metadata do not know yet.
+    /// Returns the node whose replacement disk is not yet registered in the metadata.
     pub(super) const fn unheard_disk(&self) -> Option<i32> {
         self.unheard_disk
     }
 
-    /// The metadata know of it.
+    /// Records that the replacement disk is now registered in the metadata.
     pub(super) const fn heard_of_disk(&mut self) {
         self.unheard_disk = None;
     }
 
-    /// Whether anybody has lost something.
+    /// Whether any node has suffered a loss from which it has not yet recovered.
     pub(super) fn is_used(&self) -> bool {
         self.lossy.is_some() || !self.unclean.is_empty()
     }
 
-    /// A node is in sync everywhere. Whether that ends a loss.
+    /// Records that `node` is in sync in all its partitions. Returns whether that releases part of the budget.
     pub(super) fn caught_up(&mut self, node: i32) -> bool {
         let was_lossy = self.lossy == Some(node);
         if was_lossy {
@@ -133,13 +139,13 @@ mod tests {
         let mut budget = Budget::new(3, false);
         assert_eq!(budget.bound(1, End::PowerCut), End::PowerCut);
         budget.ended(1, End::PowerCut);
-        assert_eq!(budget.bound(1, End::PowerCut), End::PowerCut, "again the same one");
+        assert_eq!(budget.bound(1, End::PowerCut), End::PowerCut, "the same node can lose power again");
         assert_eq!((budget.bound(2, End::PowerCut), budget.bound_all()), (End::Kill, End::Kill));
         assert!(!budget.may_lose_disk());
         assert!(!budget.caught_up(2) && budget.is_used());
         assert!(budget.caught_up(1) && !budget.is_used());
         assert_eq!(budget.bound(2, End::PowerCut), End::PowerCut);
-        assert_eq!(Budget::new(2, false).bound(1, End::PowerCut), End::Kill, "two nodes promise less");
+        assert_eq!(Budget::new(2, false).bound(1, End::PowerCut), End::Kill, "two nodes give a weaker guarantee");
     }
 
     #[test]
@@ -163,18 +169,19 @@ mod tests {
             assert_eq!(budget.bound(node, End::PowerCut), End::PowerCut);
             budget.ended(node, End::PowerCut);
         }
-        // Whoever registers first is left out, and the last one leads: that must not be one without its records.
+        // The nodes that register first are excluded and the last one leads, so the last one must still have
+        // its records.
         assert!(budget.caught_up(1) && budget.caught_up(2) && !budget.may_lose_disk());
         assert!(budget.caught_up(3) && budget.may_lose_disk());
         budget.lost_disk(3);
         assert!(
             budget.may_die(3) && !budget.may_die(1),
-            "3 may be the last one that the controller counts on"
+            "3 may be the last replica that the controller relies on"
         );
         budget.heard_of_disk();
         assert!(budget.may_die(1));
         assert_eq!((budget.bound(1, End::PowerCut), budget.bound_all()), (End::Kill, End::Kill));
-        assert!(budget.caught_up(3) && !budget.may_lose_disk(), "one disk in a run");
+        assert!(budget.caught_up(3) && !budget.may_lose_disk(), "only one disk per run");
         assert_eq!(budget.bound_all(), End::PowerCut);
     }
 }

@@ -1,8 +1,8 @@
-//! Damaged logs: a byte of a finished segment changes on a machine's disk, and nobody is told.
+//! Silent log corruption: flips a bit of a sealed segment on a machine's disk without notifying the node.
 //!
-//! As long as the process lives it reads good pages from memory. Its next life finds what the device holds: a reader may
-//! come upon it, or the node looks for it in the background. Until the damaged file is out of use no oracle takes that log
-//! for a replica's word, and no other node may lose anything.
+//! The running process still reads the intact pages from the page cache. Its next incarnation sees the
+//! corruption, either when a reader reaches it or through background scrubbing. Until the damaged file is out
+//! of use, the oracles do not treat that log as the replica's state, and no other node may lose data.
 
 use super::{Cluster, truth};
 use crate::shared::check::dump::segment_path;
@@ -17,7 +17,7 @@ use highwater_protocol::Uuid;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A log that was damaged, of a node.
+/// A corruption injected into one node's log: the partition, the segment file and the byte position.
 #[derive(Clone, Debug)]
 pub(super) struct DamagedLog {
     pub(super) node: i32,
@@ -27,7 +27,7 @@ pub(super) struct DamagedLog {
     byte: u64,
 }
 
-/// A finished segment whose records are committed and on the device.
+/// A sealed segment whose records are all committed and flushed, which makes it a candidate for corruption.
 struct Finished {
     key: PartitionKey,
     path: PathBuf,
@@ -35,7 +35,8 @@ struct Finished {
 }
 
 impl Cluster {
-    /// Damages a finished segment of a running node, if that leaves a good copy of everything. Whether it did.
+    /// Corrupts a sealed segment of a running node, provided that an intact copy of all records remains.
+    /// Returns whether it did.
     pub(super) fn damage_log(&mut self, at: usize, rng: &mut Rng) -> bool {
         let machine = &self.machines[at];
         let id = machine.id();
@@ -53,7 +54,7 @@ impl Cluster {
         self.rot(at, *key, path, (byte, bit)).is_some()
     }
 
-    /// Flips a bit of a segment file on a machine's device.
+    /// Flips one bit of a segment file on a machine's disk, and charges the damage to the fault budget.
     pub(super) fn rot(
         &mut self,
         at: usize,
@@ -69,8 +70,8 @@ impl Cluster {
         Some(())
     }
 
-    /// Those of a node. A log that was damaged before stays as it is: its node keeps the first damaged one for the operator,
-    /// and takes no second one out of use.
+    /// Returns a node's segments that can be corrupted. Skips logs that were corrupted before, because a node
+    /// retains the first damaged log for the operator and does not set a second one aside.
     fn finished_segments(&self, at: usize) -> Vec<Finished> {
         let machine = &self.machines[at];
         let Some(node) = machine.node() else { return Vec::new() };
@@ -93,7 +94,7 @@ impl Cluster {
         found
     }
 
-    /// The damaged logs that are still in use.
+    /// Returns the corrupted logs whose damaged file is still in use.
     pub(super) fn damaged_logs(&self) -> impl Iterator<Item = &DamagedLog> {
         self.damaged.iter().filter(|log| {
             self.machines
@@ -102,7 +103,7 @@ impl Cluster {
         })
     }
 
-    /// Tells the oracles which logs are damaged now.
+    /// Updates the history's set of corrupted logs, which the oracles skip.
     pub(super) fn look_at_damage(&self) {
         if !self.damaged.is_empty() {
             let damaged = self.damaged_logs().map(|log| (log.node, log.key)).collect();
@@ -110,13 +111,15 @@ impl Cluster {
         }
     }
 
-    /// Damage that nobody has found, or done anything about.
+    /// Describes a corruption that its node has not yet detected or repaired, or returns `None` if there is
+    /// none.
     pub(super) fn unnoticed_damage(&self) -> Option<String> {
         let unnoticed = self.damaged_logs().find(|log| self.is_before_start(log) != Some(true))?;
         Some(format!("a damaged log is still in use: {unnoticed:?}"))
     }
 
-    /// Whether the damage lies in records that were deleted. Their segment stays for its later ones, and needs no repair.
+    /// Whether the corruption lies before the log start offset, in deleted records. The segment then remains
+    /// for its later records and needs no repair.
     fn is_before_start(&self, damaged: &DamagedLog) -> Option<bool> {
         let node = self.machines.iter().find(|machine| machine.id() == damaged.node)?.node()?;
         let is_before = |_: &Replica, log: &Log| {

@@ -1,6 +1,7 @@
-//! Days pass at the end of a run, so that things expire: offsets, groups, producers and segments.
+//! Skips several simulated days at the end of a run, so that offsets, groups, producers and segments expire.
 //!
-//! O50: offsets stay for `offsets.retention.minutes` after their group became empty, whoever coordinates it, and then go.
+//! O50: committed offsets remain for `offsets.retention.minutes` after their group becomes empty, whichever
+//! node coordinates the group, and are then deleted.
 
 use super::Cluster;
 use crate::shared::rng::Rng;
@@ -11,7 +12,8 @@ use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
 impl Cluster {
-    /// A group commits on day 0 and is empty from day 5 on. All nodes start again on day 8. The retention is a week.
+    /// Checks offset expiry (O50) with a retention of one week. A group commits on day 0 and is empty from day
+    /// 5 on. All nodes restart on day 8.
     pub(super) async fn let_days_pass(
         &mut self,
         clients: &NodeHandle,
@@ -42,7 +44,7 @@ impl Cluster {
         self.skip(3 * 24).await;
         self.expect_offset(clients, (client(), topic), ageing::OFFSET, 6).await?;
         self.skip(2 * 24).await;
-        // A coordinator that has just been elected waits for its first look at old offsets.
+        // A newly elected coordinator waits before its first scan for expired offsets.
         for _ in 0..10 {
             if self.watch(clients.spawn(ageing::committed(client(), topic.clone()))).await? == Some(-1) {
                 break;
@@ -68,7 +70,7 @@ impl Cluster {
         let found = self.watch(clients.spawn(ageing::committed(client, topic.clone()))).await?;
         if found != Some(expected) {
             let what = format_args!(
-                "{} has been empty for {days} days of 7, and its offset is {found:?}, not {expected}",
+                "{} has been empty for {days} days of 7, but its offset is {found:?}, not {expected}",
                 ageing::GROUP
             );
             self.world.history().complain("O50", what);

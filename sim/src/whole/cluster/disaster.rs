@@ -1,7 +1,8 @@
-//! Faults beyond the [budget](super::budget), at the end of a run: the last good copy is lost, and the code of last resort runs.
+//! Disasters: faults beyond the [fault budget](super::budget), injected at the end of a run. They destroy the
+//! last good copy of some data, which exercises the last-resort recovery code.
 //!
-//! O62: records may be lost then. But the cluster must report the loss, lose no more than the fault took, serve all the rest, and take
-//! new records.
+//! O62: records may be lost in a disaster. But the cluster must report the loss, lose no more than the fault
+//! destroyed, serve all other records, and accept new records.
 
 use super::{Cluster, truth};
 use crate::shared::check::dump::segment_path;
@@ -26,26 +27,27 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const OFFSETS: &str = "__consumer_offsets";
 
-/// Long enough for a flush and a checkpoint. Damage behind the recovery point would pass for a torn write.
+/// A wait long enough for a flush and a checkpoint. Corruption after the recovery point would look like a torn
+/// write.
 const CHECKPOINT_MS: u64 = 500;
 
-/// What goes wrong.
+/// A fault beyond the fault budget, with which a cluster run can end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disaster {
-    /// A batch is damaged on the only replica in sync.
+    /// A batch is corrupted on the only in-sync replica.
     DamagedRecords,
-    /// A committed offset is damaged on the only replica of its coordinator.
+    /// A committed offset is corrupted on the only replica of its coordinator's partition.
     DamagedOffsets,
-    /// The only replica in sync dies, and an operator has another one elected.
+    /// The only in-sync replica crashes, and an operator triggers an unclean election.
     LostLeader,
-    /// All machines lose power, and with it what they have not flushed.
+    /// All machines lose power at once, and with it their unflushed data.
     Blackout,
-    /// An operator unregisters a leader that still runs.
+    /// An operator unregisters a broker that is still running and leads a partition.
     UnregisteredLeader,
 }
 
 impl Disaster {
-    /// All that there are.
+    /// All kinds of disaster.
     pub const ALL: [Self; 5] = [
         Self::DamagedRecords,
         Self::DamagedOffsets,
@@ -55,7 +57,7 @@ impl Disaster {
     ];
 }
 
-/// A disaster that goes on. Nodes are named by their places.
+/// The context of one disaster scenario in progress. Its methods identify nodes by machine index.
 struct Scene<'a> {
     cluster: &'a mut Cluster,
     clients: &'a NodeHandle,
@@ -63,7 +65,8 @@ struct Scene<'a> {
 }
 
 impl Cluster {
-    /// Lets a disaster strike a healthy cluster whose clients have ended.
+    /// Runs a disaster on a healthy cluster whose clients have finished. If the cluster cannot spare a node,
+    /// corrupts records instead of removing a leader.
     pub(super) async fn strike(&mut self, disaster: Disaster, clients: &NodeHandle, rng: Rng) -> Option<()> {
         self.world.note(format_args!("a disaster: {disaster:?}"));
         let mut scene = Scene { cluster: self, clients, rng };
@@ -82,9 +85,10 @@ impl Cluster {
         Some(())
     }
 
-    /// Somebody deletes a piece that no disk has any more.
+    /// Runs the disaster in which a chunk is deleted from the object store after its records have left all
+    /// disks.
     pub(super) async fn lose_piece(&mut self, clients: &NodeHandle, rng: Rng) -> Option<()> {
-        self.world.note("a disaster: a piece is lost");
+        self.world.note("a disaster: a chunk is lost");
         Scene { cluster: self, clients, rng }.lose_piece().await?;
         self.world.history().totals.disasters += 1;
         Some(())
@@ -106,7 +110,8 @@ impl Scene<'_> {
         holds.then_some(())
     }
 
-    /// Creates the topic on so many neighbouring nodes, and writes to it. The first node leads.
+    /// Creates a topic on `replicas` consecutive nodes and writes to it. Returns the client and the replicas'
+    /// machine indexes, with the leader first.
     async fn begin(&mut self, replicas: usize, flushes: bool) -> Option<(Salvager, Vec<usize>)> {
         let (nodes, first) = (self.cluster.len(), self.rng.below(self.cluster.len() as u64) as usize);
         let places: Vec<usize> = (0..replicas).map(|step| (first + step) % nodes).collect();
@@ -125,12 +130,13 @@ impl Scene<'_> {
         truth::state_of(&*self.cluster.newest_image()?, key).cloned()
     }
 
-    /// The partition's pointer, if its replicas rely on the store.
+    /// Returns the partition's manifest pointer if the partition is tiered, which means that its replicas rely
+    /// on the object store.
     fn tiered_pointer(&self, key: PartitionKey) -> Option<Pointer> {
         self.cluster.newest_image()?.pointer(truth::id_of(key)).copied().filter(Pointer::is_tiered)
     }
 
-    /// In a run with a store, leaves time for some of the records to be uploaded.
+    /// If the run has an object store, waits a random time so that some of the records are uploaded.
     async fn let_upload(&mut self) {
         if self.cluster.world.store().is_some() {
             self.cluster.pass(self.rng.within(0, 900)).await;
@@ -143,8 +149,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Flips a bit of the batch at `offset`, and restarts the node so that it reads the device. Returns the offsets that may be lost:
-    /// those of the batch, or of its whole segment if its header is hit.
+    /// Flips a bit of the batch at `offset`, and restarts the node so that it reads from the disk. Returns the
+    /// offsets that may be lost: those of the batch, or of its entire segment if the bit is in the header.
     async fn damage(
         &mut self,
         at: usize,
@@ -170,12 +176,13 @@ impl Scene<'_> {
         Some(offsets)
     }
 
-    /// Each acknowledged record outside of `may_be_lost` is read, and no offset outside of it is called lost.
+    /// Checks that every acknowledged record was read back unchanged, except for missing records within
+    /// `may_be_lost`.
     fn expect_rest(&self, salvager: &Salvager, remains: &Remains, may_be_lost: &Range<i64>) -> Option<()> {
         for (offset, value) in salvager.acked.iter() {
             let found = remains.values.get(offset);
             let is_lost = found.is_none() && may_be_lost.contains(offset);
-            let what = format_args!("offset {offset} is {found:?}, and only {may_be_lost:?} may be lost");
+            let what = format_args!("offset {offset} is {found:?}, but only {may_be_lost:?} may be lost");
             self.expect(found == Some(value) || is_lost, what)?;
         }
         Some(())
@@ -185,22 +192,24 @@ impl Scene<'_> {
         let partition = self.replica(at, key)?;
         let lost = self.cluster.machines[at].node()?.shell().integrity.lost();
         let what =
-            format_args!("records of {} are lost, and the node's metrics do not say so", partition.topic());
+            format_args!("records of {} are lost, but the node's metrics do not report it", partition.topic());
         self.expect(lost.iter().any(|(id, _)| *id == partition.id()), what)
     }
 
-    /// As [`Scene::expect_rest`], and a reader is told of each record that it does not get.
+    /// Reads the topic and checks it like [`DisasterRun::expect_other_records_intact`]. Also checks that the
+    /// reader is notified of every record that it does not receive.
     async fn expect_loss_told(&mut self, salvager: Salvager, may_be_lost: &Range<i64>) -> Option<Salvager> {
         let (salvager, remains) = self.run(salvager.read()).await?;
         self.expect_rest(&salvager, &remains, may_be_lost)?;
         let is_told = |offset: &i64| {
             remains.values.contains_key(offset) || remains.lost.iter().any(|lost| lost.contains(offset))
         };
-        self.expect(salvager.acked.keys().all(is_told), "a reader passes a lost record, and is not told")?;
+        self.expect(salvager.acked.keys().all(is_told), "a reader skips a lost record without being notified")?;
         Some(salvager)
     }
 
-    /// Readers are told which offsets are lost, and get all others. The partition goes on uploading.
+    /// Deletes a chunk from the store. Checks that readers are notified of the lost offsets and receive all
+    /// other records, and that uploads continue.
     async fn lose_piece(&mut self) -> Option<()> {
         let (salvager, _) = self.begin(self.cluster.len().min(3), false).await?;
         let salvager = self.run(salvager.write(30)).await?;
@@ -221,10 +230,11 @@ impl Scene<'_> {
         self.expect(is_uploaded, format_args!("offsets {lost:?} are lost, and the upload stops at {end}"))
     }
 
-    /// Where the cluster has room for it, a second replica is away meanwhile. It has the damaged batch, and brings it back.
+    /// Corrupts a batch on the leader. If the cluster can spare a node, a second replica may be offline
+    /// meanwhile; its intact copy of the batch must repair the leader's log.
     async fn damage_records(&mut self) -> Option<()> {
         let replicas = if self.cluster.can_lose_a_node() && self.rng.happens(500) { 2 } else { 1 };
-        // The damage is to meet the upload, so the records must stay on the disk.
+        // The upload must encounter the corruption, so keep the records on disk until then.
         self.set_store_outage(Some(Outage::Away));
         let (salvager, places) = self.begin(replicas, true).await?;
         let key = salvager.topic.key(0);
@@ -247,7 +257,7 @@ impl Scene<'_> {
         }
 
         let Some(&follower) = places.get(1) else { return Some(()) };
-        // The rest of a damaged segment may be newer than the follower's log.
+        // The rest of a corrupted segment may be newer than the follower's log.
         if !hits_header {
             self.cluster.start(follower).await;
             self.cluster.await_health().await;
@@ -257,7 +267,8 @@ impl Scene<'_> {
         Some(())
     }
 
-    /// The coordinator loses the commit of one group, and keeps those before and behind it.
+    /// Corrupts one group's offset commit. Checks that the coordinator loses only that commit, and retains the
+    /// commits before and after it.
     async fn damage_offsets(&mut self) -> Option<()> {
         let (salvager, places) = self.begin(1, true).await?;
         let (at, image) = (places[0], self.cluster.newest_image()?);
@@ -278,7 +289,7 @@ impl Scene<'_> {
 
         let (salvager, without) = self.run(salvager.without_offset(groups.clone())).await?;
         let what =
-            format_args!("only the commit of {} is damaged, and {without:?} have lost theirs", groups[2]);
+            format_args!("only the commit of {} is damaged, but {without:?} have lost theirs", groups[2]);
         self.expect(without.iter().all(|group| *group == groups[2]), what)?;
         self.expect_damage_reported(at, key)?;
         self.run(salvager.commit(without)).await.map(drop)
@@ -289,7 +300,9 @@ impl Scene<'_> {
         nodes.map(|node| node.counters().unclean_elections.load(Relaxed)).sum()
     }
 
-    /// The partition waits for its operator. Then it serves what the other replica has, and the old leader gives up the rest.
+    /// Kills the only in-sync replica. Checks that the partition stays offline until an operator triggers an
+    /// unclean election, that it then serves the other replica's records, and that the old leader truncates the
+    /// rest.
     async fn lose_leader(&mut self) -> Option<()> {
         let (salvager, places) = self.begin(2, false).await?;
         let (leader, follower, key) = (places[0], places[1], salvager.topic.key(0));
@@ -304,7 +317,7 @@ impl Scene<'_> {
         let is_led_by_follower = state.leader.is_some_and(|id| id.0 == self.cluster.machines[follower].id());
         self.expect(
             !is_led_by_follower,
-            format_args!("a replica that lacks records leads unasked: {state:?}"),
+            format_args!("a replica that lacks records leads without an unclean election: {state:?}"),
         )?;
         if state.leader.is_some() {
             return None;
@@ -314,7 +327,7 @@ impl Scene<'_> {
         if self.rng.happens(500) {
             salvager = self.run(salvager.unregister(self.cluster.machines[leader].id())).await?;
         }
-        // What the store has is not lost.
+        // Records in the object store are not lost.
         let uploaded = self.tiered_pointer(key).map_or(0, |pointer| pointer.end.0);
         salvager.acked.split_off(&copied.max(uploaded));
         let salvager = self.run(salvager.elect_unclean()).await?;
@@ -324,7 +337,8 @@ impl Scene<'_> {
         self.expect_recovery(salvager).await
     }
 
-    /// Nothing is lost: the broker gives up its lease, another replica leads, and a restart registers the broker again.
+    /// Unregisters a running leader. Checks that nothing is lost: the broker gives up its lease, another
+    /// replica leads, and a restart registers the broker again.
     async fn unregister_leader(&mut self) -> Option<()> {
         let (salvager, places) = self.begin(3, false).await?;
         let (at, id) = (places[0], self.cluster.machines[places[0]].id());
@@ -335,14 +349,15 @@ impl Scene<'_> {
         self.cluster.pass(3000).await;
         let holds_lease =
             self.cluster.machines[at].node().is_some_and(|node| node.membership().holds_lease());
-        self.expect(!holds_lease, format_args!("broker {id} is not registered, and holds a lease"))?;
+        self.expect(!holds_lease, format_args!("broker {id} is not registered, but holds a lease"))?;
         let salvager = self.run(salvager.write(3)).await?;
         self.cluster.end_if_running(at, End::Kill);
         self.cluster.start(at).await;
         self.expect_recovery(salvager).await
     }
 
-    /// What is left is a prefix of what was written, and a consumer that has read further is told so.
+    /// Cuts the power of all machines. Checks that the remaining log is a prefix of what was written, and that
+    /// a consumer that had read further can detect the truncation.
     async fn blackout(&mut self) -> Option<()> {
         let (mut salvager, _) = self.begin(self.cluster.len().min(3), false).await?;
         let key = salvager.topic.key(0);
@@ -362,25 +377,25 @@ impl Scene<'_> {
         let end = remains.values.last_key_value().map_or(0, |(offset, _)| offset + 1);
         self.expect(
             end >= uploaded,
-            format_args!("the store has the records up to {uploaded}, and the log ends at {end}"),
+            format_args!("the store has the records up to {uploaded}, but the log ends at {end}"),
         )?;
         salvager.acked = acked;
         let lost = salvager.acked.split_off(&end);
         self.expect(
             lost.is_empty() || !self.cluster.world.is_durable,
-            "records that waited for the disk are lost",
+            "durably acknowledged records are lost",
         )?;
 
         let salvager = self.run(salvager.write(3)).await?;
         let (salvager, told) = self.run(salvager.end_of_epoch(epoch.0)).await?;
         let what = format_args!(
-            "the records from offset {end} on are lost, and epoch {epoch} is said to end at {told}"
+            "the records from offset {end} on are lost, but epoch {epoch} is reported to end at {told}"
         );
         self.expect(lost.is_empty() || told <= end, what)?;
         self.expect_recovery(salvager).await
     }
 
-    /// All replicas become equal again, and have all that the client still counts on.
+    /// Checks that all replicas converge and contain every record that the client still expects.
     async fn expect_recovery(&mut self, salvager: Salvager) -> Option<()> {
         self.cluster.await_health().await;
         self.cluster.await_equality().await;

@@ -1,4 +1,5 @@
-//! What goes wrong in a cluster: a random subset of the kinds in random order, several at a time, with quiet times between.
+//! Fault injection for a cluster run. Injects either a scenario's scripted faults, or a random subset of the
+//! fault kinds in random order, several at a time and with fault-free periods between them.
 
 use super::Cluster;
 use super::store_faults::StoreOutages;
@@ -10,34 +11,34 @@ use crate::whole::machine::End;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
-/// One kind of fault.
+/// A kind of fault that a cluster run injects at random. `HIGHWATER_CLUSTER_WITHOUT` accepts the variant names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A process dies.
+    /// A node's process is killed.
     Kill,
-    /// A machine loses power.
+    /// A node's machine loses power, which may discard unsynced data.
     PowerCut,
-    /// A disk does nothing more, and then its machine loses power.
+    /// A disk stops persisting writes, and its machine then loses power.
     Freeze,
-    /// A process stands still for a while.
+    /// A node's process is suspended for a while.
     StandStill,
-    /// One node after the other stops and starts.
+    /// The nodes are shut down cleanly and restarted one after another.
     RollingRestart,
-    /// What a machine sends is lost.
+    /// Traffic from one machine to one or all of the others is blocked, in that direction only.
     OneWayCut,
-    /// A machine reaches nobody.
+    /// One machine is partitioned from all other nodes in both directions.
     Isolation,
-    /// Two machines do not reach each other.
+    /// The link between two machines is blocked in both directions.
     PartialCut,
-    /// A link stalls for a moment.
+    /// The link between two machines stalls briefly.
     SlowLink,
-    /// Writes or syncs of a disk fail.
+    /// A disk fails some of its writes or syncs.
     DiskErrors,
-    /// A disk takes its time.
+    /// A disk's operations become slow or stall.
     SlowDisk,
-    /// All nodes die at once.
+    /// All nodes crash simultaneously.
     KillAll,
-    /// A machine comes back with an empty disk.
+    /// A machine restarts with an empty disk.
     EmptyDisk,
 }
 
@@ -57,7 +58,8 @@ pub(super) const KINDS: [Kind; 13] = [
     Kind::EmptyDisk,
 ];
 
-/// The kinds that a run draws from. Of all, about half are off in a run; of a bias none is.
+/// Returns the fault kinds that a run picks from. The mixed profile disables about half of all kinds at random;
+/// the other profiles use a fixed list.
 fn kinds(profile: Profile, rng: &mut Rng) -> Vec<Kind> {
     match profile {
         Profile::Mixed => KINDS.into_iter().filter(|_| rng.happens(500)).collect(),
@@ -74,70 +76,71 @@ fn kinds(profile: Profile, rng: &mut Rng) -> Vec<Kind> {
     }
 }
 
-/// What ends a fault.
+/// A scheduled action that ends an injected fault. Each `usize` is a machine index.
 #[derive(Clone, Debug)]
 enum Undo {
     Start(usize),
     GoOn(usize),
     Mend(Vec<(IpAddr, IpAddr)>),
     GoodDisk(usize),
-    /// A frozen machine ends and starts again.
+    /// Crashes a machine whose disk is frozen, failed or corrupted, so that it can restart.
     Thaw(usize, End),
 }
 
-/// The faults of a run.
+/// Injects the faults of a cluster run and schedules their recovery.
 #[derive(Debug)]
 pub(crate) struct FaultInjector {
     rng: Rng,
     kinds: Vec<Kind>,
-    /// What a scenario says, in the order of its times; then nothing is drawn.
+    /// A scenario's scripted faults, in time order. A run with scripted faults picks no random fault kinds.
     planned: VecDeque<PlannedFault>,
-    /// A scenario's power cuts wait for a bad moment.
+    /// Whether a scripted power loss first waits briefly until the node has committed but unflushed metadata.
     lies_in_wait: bool,
     now_ms: u64,
-    /// What ends when.
+    /// The recovery actions of the ongoing faults, each with its due time in milliseconds.
     ongoing: Vec<(u64, Undo)>,
-    /// For damaged logs, and when the next one comes; none if none does.
+    /// The generator for log corruption and the time of the next corruption, in milliseconds. `None` disables
+    /// corruption.
     damage: Option<(Rng, u64)>,
-    /// Clocks that will jump, and nodes that will stay away.
+    /// The clock jumps and long node outages that have not started yet.
     ageing: Vec<Episode>,
-    /// Clocks that are wrong now.
+    /// The clock skew episodes that are currently active.
     wrong_clocks: Vec<Episode>,
-    /// No operator restarts a node before this time.
+    /// The earliest time at which the next operator-requested restart may happen, in milliseconds.
     next_restart_ms: u64,
     store: Option<StoreOutages>,
 }
 
 impl FaultInjector {
-    /// Faults as a profile draws them.
+    /// Creates an injector that picks random faults according to `profile`.
     pub(crate) fn new(mut rng: Rng, profile: Profile) -> Self {
         let kinds = kinds(profile, &mut rng);
         Self { kinds, ..Self::planned(rng, &[], false) }
     }
 
-    /// From now on clocks jump and nodes stay away, too.
+    /// Also injects the given clock jumps and long node outages.
     pub(crate) fn age(&mut self, episodes: Vec<Episode>) {
         self.ageing = episodes;
     }
 
-    /// From now on logs are damaged, too.
+    /// Also injects silent log corruption.
     pub(crate) fn damage_logs(&mut self, mut rng: Rng) {
         let first_at = rng.within(500, 4000);
         self.damage = Some((rng, first_at));
     }
 
-    /// From now on the object store fails, too.
+    /// Also injects the given object store outages.
     pub(super) fn fail_store(&mut self, trouble: StoreOutages) {
         self.store = Some(trouble);
     }
 
-    /// Draws no more faults of these kinds.
+    /// Removes the fault kinds that match `is_excluded` from the random selection.
     pub(crate) fn leave_out(&mut self, is_out: impl Fn(Kind) -> bool) {
         self.kinds.retain(|kind| !is_out(*kind));
     }
 
-    /// The faults that a scenario lists, and no others. With `lies_in_wait` a power cut comes when metadata counts
-    /// as committed that the node has not flushed, if that is soon.
+    /// Creates an injector for exactly the faults that a scenario lists. With `should_time_power_loss`, each
+    /// power loss first waits briefly until the node has committed but unflushed metadata.
     pub(crate) fn planned(rng: Rng, faults: &[PlannedFault], lies_in_wait: bool) -> Self {
         let mut planned = faults.to_vec();
         planned.sort_by_key(|planned| planned.at_ms);
@@ -156,7 +159,7 @@ impl FaultInjector {
         }
     }
 
-    /// Makes trouble for so long, of simulated time.
+    /// Injects faults for `duration_ms` simulated milliseconds, or until the run stops.
     pub(crate) async fn make(&mut self, cluster: &mut Cluster, ms: u64) {
         let mut next_at = self.rng.within(200, 1500);
         while self.now_ms < ms && !cluster.world.is_stopping() {
@@ -189,8 +192,9 @@ impl FaultInjector {
         self.end_the_doomed(cluster);
     }
 
-    /// Whoever is to end because its disk was frozen or failed does so, though the faults end first: an error may be told
-    /// when all is well again, and its log is offline until the next start.
+    /// Performs the scheduled crashes of nodes with a frozen or failed disk, although fault injection has
+    /// ended. A disk error can surface after the disk has recovered, and leaves its log offline until the next
+    /// start.
     fn end_the_doomed(&mut self, cluster: &mut Cluster) {
         for (_, undo) in std::mem::take(&mut self.ongoing) {
             if let Undo::Thaw(at, how) = undo {
@@ -199,19 +203,20 @@ impl FaultInjector {
         }
     }
 
-    /// A frozen or failed machine ends. A scenario's word is kept; what was drawn is held against what else was lost
-    /// meanwhile.
+    /// Crashes a machine whose disk is frozen or has failed. A scripted crash happens as specified. A random
+    /// crash is limited by the fault budget, which other faults may have used meanwhile.
     fn thaw(&self, cluster: &mut Cluster, at: usize, how: End) {
         let how = if self.is_drawn() { cluster.bound(at, how) } else { how };
         cluster.end_if_running(at, how);
     }
 
-    /// Whether the faults are drawn: else a scenario says itself when a node starts.
+    /// Whether the faults are random. Otherwise a scenario specifies when each node starts.
     const fn is_drawn(&self) -> bool {
         !self.kinds.is_empty() || self.damage.is_some()
     }
 
-    /// Damages a log of a node, which ends soon and finds it in its next life.
+    /// If a corruption is due, corrupts a log of a random node and schedules that node's crash, so that its
+    /// next incarnation sees the damage.
     fn damage_if_due(&mut self, cluster: &mut Cluster) {
         let Some((rng, due)) = self.damage.as_mut().filter(|(_, due)| *due <= self.now_ms) else { return };
         *due = self.now_ms + rng.within(300, 3000);
@@ -225,7 +230,8 @@ impl FaultInjector {
         }
     }
 
-    /// Restarts the node that the steward has named, if all others run. Pauses between restarts leave room for the other faults.
+    /// Restarts the node that the simulated topic operator requested, if all nodes are running. Pauses between
+    /// restarts leave time for the other faults.
     async fn restart_if_wanted(&mut self, cluster: &mut Cluster) {
         let Some(node) = cluster.world.history().restart_wanted.take() else { return };
         let at = node as usize - 1;
@@ -242,7 +248,7 @@ impl FaultInjector {
         self.later(0, 100, Undo::Start(at));
     }
 
-    /// Begins and ends wrong clocks and long absences.
+    /// Starts and ends the clock skews and long node outages that are due.
     fn age_if_due(&mut self, cluster: &mut Cluster) {
         let now = self.now_ms;
         for ended in self.wrong_clocks.extract_if(.., |episode| episode.until_ms <= now) {
@@ -292,7 +298,7 @@ impl FaultInjector {
         if !self.is_drawn() {
             return;
         }
-        // A node that ended by itself is started again by whoever looks after it.
+        // Restart any node that halted on its own, as a supervisor would.
         for at in 0..cluster.len() {
             let is_expected =
                 self.ongoing.iter().any(|(_, undo)| matches!(undo, Undo::Start(of) if *of == at));
@@ -302,7 +308,7 @@ impl FaultInjector {
         }
     }
 
-    /// One fault of a scenario.
+    /// Injects one scripted fault of a scenario.
     async fn carry_out(&mut self, cluster: &mut Cluster, fault: &Fault) {
         cluster.world.note(format_args!("{fault:?}"));
         let place = |node: usize| node - 1;
@@ -336,7 +342,6 @@ impl FaultInjector {
             Fault::SetClock { node, ahead_ms } => cluster.machine(place(node)).set_clock(ahead_ms),
             Fault::Pause { node } => cluster.machine(place(node)).stand_still(),
             Fault::Resume { node } => cluster.machine(place(node)).go_on(),
-            // All clients share one machine here.
             Fault::LogError { .. }
             | Fault::CorruptLog { .. }
             | Fault::DamageLog { .. }
@@ -344,8 +349,9 @@ impl FaultInjector {
             | Fault::LowDisk { .. }
             | Fault::TakeObject { .. }
             | Fault::PutBackObjects => {
-                unreachable!("a scenario with such a fault is refused for this tier")
+                unreachable!("a scenario with such a fault is rejected by the full-node driver")
             }
+            // In this driver all clients share one machine, so faults of individual clients do not apply.
             Fault::PauseClient { .. } | Fault::ResumeClient { .. } | Fault::KillClient { .. } => {}
             Fault::Cut { from, to, is_cut } => cluster.set_cut(place(from), place(to), is_cut),
             Fault::Isolate { node, is_cut } => {
@@ -375,8 +381,8 @@ impl FaultInjector {
         self.ongoing.push((at, undo));
     }
 
-    /// Starts a node; whether it may start now. Nothing starts on a disk that fails, as a broker does not whose log
-    /// directory cannot be written: whoever looks after it sees to the disk first, and to the node a moment later.
+    /// Starts a node and returns `true`, unless its disk is failing. A real broker does not start with an
+    /// unwritable log directory either, so the start is then retried shortly afterwards.
     async fn start(&mut self, cluster: &mut Cluster, at: usize) -> bool {
         let is_sound = !cluster.machines[at].disk().is_failing();
         if is_sound {
@@ -407,7 +413,8 @@ impl FaultInjector {
                 if operations.is_multiple_of(2) {
                     disk.freeze_after(operations);
                 } else {
-                    // Names change seldom, and much depends on their order.
+                    // Operations on file names are rare, but their order matters, so target a specific kind of
+                    // operation.
                     let kinds = Operation::ALL;
                     disk.freeze_with(kinds[operations as usize / 2 % kinds.len()], operations % 3);
                 }
@@ -431,7 +438,7 @@ impl FaultInjector {
                 cluster.budget.failed_disk(id);
                 cluster.machine(at).inject(faults);
                 self.later(50, 500, Undo::GoodDisk(at));
-                // A log that has failed stays offline until its node starts again.
+                // A failed log stays offline until its node restarts.
                 self.later(500, 1500, Undo::Thaw(at, End::Kill));
             }
             Kind::SlowDisk => {
@@ -470,7 +477,7 @@ impl FaultInjector {
         self.start_later(at);
     }
 
-    /// One node after the other stops in order and starts again, as long as they do.
+    /// Shuts down and restarts the nodes one after another. Stops early if a node cannot restart immediately.
     async fn roll(&mut self, cluster: &mut Cluster) {
         for at in cluster.awake() {
             if cluster.machines[at].node().is_none() || cluster.world.is_stopping() {
@@ -479,7 +486,7 @@ impl FaultInjector {
             cluster.stop(at).await;
             cluster.pass(self.rng.within(10, 300)).await;
             if !self.start(cluster, at).await {
-                return; // nobody stops the next one before this one is back
+                return; // an operator would not stop the next node before this one is back
             }
             cluster.pass(self.rng.within(10, 1500)).await;
         }

@@ -1,5 +1,5 @@
-//! What must work again once the faults end: every partition led and in sync, a fresh reader finds everything, replicas
-//! and metadata become equal.
+//! Liveness checks after the faults end: every partition has a leader and is in sync, a new consumer reads all
+//! records, and replicas and metadata converge.
 
 use super::{Cluster, truth};
 use crate::shared::check::compaction::Found;
@@ -16,16 +16,17 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::DescribeGroupsRequest;
 
-/// Ten times the largest time-out of a run, in steps of which nothing is expected.
+/// The number of polls, `STEP_MS` apart, before a liveness check fails. Together they last ten times the
+/// longest timeout of a run.
 const STEPS_MAX: u64 = 600;
 const STEP_MS: u64 = 100;
 
-/// How a group is called whose members all work.
+/// The state that DescribeGroups reports for a group that is not rebalancing.
 const STABLE: &str = "Stable";
 
 impl Cluster {
-    /// L1, L2: there is one active controller, found in few elections, and every partition has a leader and all its
-    /// replicas in sync.
+    /// L1, L2: waits until exactly one controller is active, elected within a few elections, and every
+    /// partition has a leader and all its replicas in sync.
     pub(crate) async fn await_health(&mut self) {
         let epoch_before = self.truth.quorum_epoch(&self.machines);
         let mut missing = String::new();
@@ -43,7 +44,7 @@ impl Cluster {
                 }
             };
             if missing.is_empty() {
-                self.world.note("the cluster is whole");
+                self.world.note("the cluster is healthy");
                 let epoch = self.truth.quorum_epoch(&self.machines);
                 let verdict = check::few_elections(epoch_before, epoch);
                 self.world.history().judge("L1", verdict);
@@ -54,7 +55,7 @@ impl Cluster {
         self.world.history().complain("L2", format_args!("{after} s after the faults ended: {missing}"));
     }
 
-    /// Why there is not one active controller that every node knows.
+    /// Describes the problem unless there is exactly one active controller and every node knows it.
     fn controllers_ail(&self) -> Option<String> {
         let nodes: Vec<_> = self.machines.iter().filter_map(Machine::node).collect();
         let active = nodes.iter().filter(|node| node.controller().is_active()).count();
@@ -62,14 +63,15 @@ impl Cluster {
         check::one_active_controller(active, &known).err()
     }
 
-    /// The node whose present process the metadata do not know as active, if there is one. Until they do they tell of its
-    /// last life: a partition may count as whole whose replicas are found to lack something when they register.
+    /// Describes a node whose current incarnation is not active in the metadata, if there is one. Until it
+    /// registers, the metadata describe its previous incarnation, so a partition can appear healthy although a
+    /// replica lacks records.
     fn unheard_of(&self, image: &MetadataImage) -> Option<String> {
         let node = self.machines.iter().find(|machine| !truth::is_active(machine, image))?;
         Some(format!("node {} has not registered", node.id()))
     }
 
-    /// What a partition lacks now, or will once its leader looks who is in sync.
+    /// Describes a partition that is unhealthy now, or will be once its leader next checks its ISR.
     fn partitions_ail(&self, image: &MetadataImage) -> Option<String> {
         let nodes = self.machines.iter().filter_map(Machine::node);
         let led = nodes.flat_map(|node| node.partition_table().all());
@@ -80,8 +82,8 @@ impl Cluster {
         ailing_partition(image).or_else(|| unheard.next())
     }
 
-    /// L2, L5, L6, L7: with nobody writing any more, replicas and metadata become equal, all replicas stay in sync, and
-    /// nothing is being moved.
+    /// L2, L5, L6, L7: after all writes have stopped, waits until replicas and metadata have converged, all
+    /// replicas are in sync, and no reassignment is in progress.
     pub(crate) async fn await_equality(&mut self) {
         let mut complaint = ("L6", String::new());
         for _ in 0..STEPS_MAX {
@@ -103,7 +105,7 @@ impl Cluster {
         self.world.history().complain(complaint.0, complaint.1);
     }
 
-    /// O43: waiting lists and timers are empty again once all clients are gone.
+    /// O43: waits until no waiters or excess timers remain, after all clients have disconnected.
     pub(crate) async fn await_quiet(&self) {
         let mut waiting = String::new();
         for _ in 0..STEPS_MAX {
@@ -147,18 +149,20 @@ impl Cluster {
     }
 }
 
-/// What may be armed: a few deadlines for each partition, each peer and each of what the node itself does.
+/// Returns the number of timers that an idle node may have armed: a few for each partition, each peer and each
+/// of the node's own tasks.
 fn armed_max(node: &Node) -> usize {
     50 + 10 * node.partition_table().all().len()
 }
 
-/// O43: with all clients gone, nobody waits any more for an answer or for news.
+/// O43: describes any waiters, watches, share sessions or excess timers that remain on a node after all clients
+/// have disconnected.
 fn who_waits(node: &Node) -> Option<String> {
     let id = node.id();
     let (sessions, cells) = node.shares().counts();
     if sessions + cells > 0 {
         return Some(format!(
-            "nobody shares anything any more on node {id}, and there is {:?}",
+            "no share consumers remain, but node {id} still has {:?}",
             node.shares()
         ));
     }
@@ -169,7 +173,8 @@ fn who_waits(node: &Node) -> Option<String> {
             Role::Leader(leader) => leader.replicas().len() - 1,
             Role::Follower(_) | Role::Offline(_) => 0,
         });
-        // Clients' fetch sessions stay in the cache, and each watches what it last read.
+        // Clients' fetch sessions stay in the cache, and each one still watches the partitions that it last
+        // read.
         let watching_max = followers.unwrap_or(0) + node.fetches().counts().0;
         let what = format!("{} {} on node {id}", partition.topic(), partition.id().partition);
         if let Err(why) = check::nobody_waits(&what, waiting + held, watching, watching_max) {
@@ -182,10 +187,10 @@ fn who_waits(node: &Node) -> Option<String> {
         return Some(why);
     }
     let (armed, max) = (node.timers().armed(), armed_max(node));
-    (armed > max).then(|| format!("on node {id}, {armed} timers are armed; {max} may be"))
+    (armed > max).then(|| format!("on node {id}, {armed} timers are armed; the limit is {max}"))
 }
 
-/// What a partition lacks, if one does.
+/// Describes the first partition that has no leader or is under-replicated, if there is one.
 fn ailing_partition(image: &MetadataImage) -> Option<String> {
     for topic in image.topics() {
         for (partition, state) in topic.partitions.iter() {
@@ -197,10 +202,11 @@ fn ailing_partition(image: &MetadataImage) -> Option<String> {
     None
 }
 
-/// L4, O23: a group whose members come and go is stable again and again, with every partition assigned exactly once.
+/// L4, O23: waits until a group whose members join and leave is stable, and checks that every partition is
+/// assigned exactly once.
 pub(crate) async fn await_stable_group(mut client: Client, group: &str, partitions: i32) {
     let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
-    let mut last = "nobody answers".to_owned();
+    let mut last = "no response".to_owned();
     for _ in 0..STEPS_MAX {
         if client.world.is_stopping() {
             return;
@@ -220,7 +226,7 @@ pub(crate) async fn await_stable_group(mut client: Client, group: &str, partitio
     client.world.history().complain("L4", format_args!("{group} does not become stable: {last}"));
 }
 
-/// O18, L9: a fresh reader finds every acknowledged record, and nothing that nobody sent.
+/// O18, L9: checks that a new consumer reads every acknowledged record, and no record that was never sent.
 pub(crate) async fn read_everything(mut client: Client, topics: Vec<TopicInfo>) {
     for topic in topics {
         for partition in 0..topic.partitions {
@@ -228,7 +234,7 @@ pub(crate) async fn read_everything(mut client: Client, topics: Vec<TopicInfo>) 
                 client
                     .world
                     .history()
-                    .complain("L9", format_args!("{} {partition} does not read", topic.name));
+                    .complain("L9", format_args!("{} {partition} cannot be read", topic.name));
                 return;
             };
             judge(&client.world, &topic, partition, start, &found);
@@ -250,7 +256,7 @@ fn judge(world: &World, topic: &TopicInfo, partition: i32, start: i64, found: &S
             history.complain(
                 "O18",
                 format_args!(
-                    "{name} {partition}: offset {offset} was acknowledged; is there anything: {there}"
+                    "{name} {partition}: offset {offset} was acknowledged; a record exists at that offset: {there}"
                 ),
             );
         }
@@ -258,7 +264,7 @@ fn judge(world: &World, topic: &TopicInfo, partition: i32, start: i64, found: &S
     if let Some((offset, _)) =
         found.iter().find(|(_, (_, value))| value.as_ref().is_none_or(|value| !known.sent.contains(value)))
     {
-        history.complain("O17", format_args!("{} {partition}: nobody sent offset {offset}", topic.name));
+        history.complain("O17", format_args!("{} {partition}: no producer sent the record at offset {offset}", topic.name));
     }
     history.partitions.insert(topic.key(partition), known);
 }
@@ -282,7 +288,8 @@ async fn read_partition(
             continue;
         };
         let (start, end) = (start.offset, end.offset);
-        // As a consumer does, it goes on where it was. A session may expire sooner than the store gives a whole partition.
+        // Resume from the last position, as a consumer does. A session may expire before the object store has
+        // delivered an entire partition.
         at = at.max(start);
         while at < end {
             let Some(read) = read_from(client, topic, partition, at).await else { break };

@@ -1,7 +1,9 @@
-//! A cluster of whole nodes: machines, what goes wrong with them, and what must be true of them together.
+//! A simulated cluster of full nodes: its machines, the faults injected into them, and the invariants that must
+//! hold across them.
 //!
-//! `run` is the door, `trouble` draws the faults, `budget` keeps them within what the guarantee bears, `truth` is the
-//! ledger that the oracles compare with, `liveness` what must work again once the faults end.
+//! `run` is the entry point. `faults` injects the faults, and `budget` keeps them within what the durability
+//! guarantee tolerates. `ground_truth` records the facts against which the oracles compare, and `liveness`
+//! checks what must work again after the faults end.
 
 mod budget;
 mod damage;
@@ -42,33 +44,36 @@ use std::sync::Arc;
 use std::time::Duration;
 use truth::Truth;
 
-/// `min.insync.replicas` of the topics that clients write to, where there are three nodes or more.
+/// The `min.insync.replicas` of the workload's topics in clusters of three or more nodes.
 const MIN_ISR: usize = 2;
 
-/// Of a thousand nodes that come back and could do so elsewhere, so many do.
+/// The probability, in thousandths, that a restarting node changes its peer port when it safely can.
 const MOVES_PERMILLE: u32 = 400;
 
-/// All machines of a run.
+/// The machines of a simulated cluster, together with its fault budget and the state of the cluster-wide
+/// oracles.
 #[derive(Debug)]
 pub struct Cluster {
     world: Arc<World>,
     machines: Vec<Machine>,
     truth: Truth,
     budget: Budget,
-    /// Whatever was damaged in this run.
+    /// Every log corruption injected in this run, including those already repaired.
     damaged: Vec<DamagedLog>,
     starts: replicas::LogStarts,
     local_logs: tiers::LocalLogs,
-    /// The bucket at a drawn moment of the faults.
+    /// A copy of the bucket taken at a random time during fault injection, for the restore at the end of the
+    /// run.
     bucket_copy: Option<crate::shared::tier::Objects>,
-    /// For nodes that come back elsewhere; none if none does.
+    /// The generator that decides whether a restarting node changes its peer port. `None` disables such
+    /// changes.
     roaming: Option<Rng>,
-    /// Its part in a run with a mirror.
+    /// In a run with a mirror, whether this cluster is the source or the target, and the state that both share.
     migration: Option<(mirror::Side, Arc<mirror::Migration>)>,
 }
 
 impl Cluster {
-    /// Machines with empty disks, none started. All are voters.
+    /// Creates `nodes` machines with empty disks, without starting them. All nodes are voters.
     pub fn new(world: &Arc<World>, rng: &mut Rng, nodes: usize, config: &ConfigMap) -> Self {
         let ids: Vec<i32> = (1..).take(nodes).collect();
         let machine = |id: &i32| Machine::new(world, rng.fork(), *id, config.clone()).with_controllers(&ids);
@@ -88,22 +93,22 @@ impl Cluster {
         }
     }
 
-    /// From now on nodes may listen elsewhere when they come back.
+    /// Allows nodes to listen on a different peer port when they restart.
     pub fn let_roam(&mut self, rng: Rng) {
         self.roaming = Some(rng);
     }
 
-    /// Puts each node into one of two racks.
+    /// Assigns each node to one of two racks.
     pub fn use_racks(&mut self) {
         self.machines.iter_mut().for_each(Machine::use_rack);
     }
 
-    /// How many there are.
+    /// Returns the number of machines.
     pub const fn len(&self) -> usize {
         self.machines.len()
     }
 
-    /// Whether there are none.
+    /// Whether the cluster has no machines.
     pub const fn is_empty(&self) -> bool {
         self.machines.is_empty()
     }
@@ -112,7 +117,7 @@ impl Cluster {
         if self.machines.len() < 3 { 1 } else { MIN_ISR }
     }
 
-    /// A machine, by its place.
+    /// Returns the machine at `index`, which is its node id minus one.
     pub fn machine(&mut self, at: usize) -> &mut Machine {
         &mut self.machines[at]
     }
@@ -121,13 +126,13 @@ impl Cluster {
         self.machines[at].ip()
     }
 
-    /// The places of the machines whose node runs and does not stand still.
+    /// Returns the indexes of the machines whose node is running and not suspended.
     fn awake(&self) -> Vec<usize> {
         let is_awake = |at: &usize| self.machines[*at].node().is_some() && !self.machines[*at].is_still();
         (0..self.machines.len()).filter(is_awake).collect()
     }
 
-    /// Starts a node that does not run. Its disk must do for that.
+    /// Starts the node at `index` unless it is running. Reports a violation if it cannot start from its disk.
     pub async fn start(&mut self, at: usize) {
         if self.machines[at].node().is_some() {
             return;
@@ -140,15 +145,15 @@ impl Cluster {
         if machine.start().await {
             machine.settle();
         } else {
-            let why = machine.failure().unwrap_or_else(|| "it takes too long".to_owned());
+            let why = machine.failure().unwrap_or_else(|| "the start timed out".to_owned());
             self.world
                 .history()
                 .complain("start", format_args!("node {} does not start: {why}", machine.id()));
         }
     }
 
-    /// Whether a node that comes back elsewhere finds the others, and they each other: all of them run and know where all are,
-    /// and one is where the configurations say.
+    /// Whether the node at `index` can restart on a new port and still rejoin. All other nodes must be running
+    /// and know each other's addresses, and one of them must be at its configured port.
     fn may_move(&self, at: usize) -> bool {
         let others = || self.machines.iter().enumerate().filter(|(other, _)| *other != at).map(|(_, m)| m);
         let knows_all = |machine: &Machine| {
@@ -163,9 +168,9 @@ impl Cluster {
         others().all(knows_all) && others().any(Machine::is_at_first_place)
     }
 
-    /// Ends a node.
+    /// Crashes the node at `index` and charges the crash to the fault budget.
     pub fn end(&mut self, at: usize, how: End) {
-        // A mirror may have fetched what only this node knows to be committed.
+        // A mirror may have fetched records that only this node knows to be committed.
         self.look_at_mirror();
         let machine = &mut self.machines[at];
         self.budget.ended(machine.id(), how);
@@ -173,24 +178,26 @@ impl Cluster {
         self.look_at_mirror();
     }
 
-    /// The end that a node may come to within the budget.
+    /// Returns `kind`, or a plain kill if a power loss of this node would exceed the fault budget.
     fn bound(&self, at: usize, how: End) -> End {
         self.budget.bound(self.machines[at].id(), how)
     }
 
-    /// A machine has lost its disk.
+    /// Charges the loss of a machine's disk to the fault budget.
     fn lost_disk(&mut self, at: usize) {
         self.budget.lost_disk(self.machines[at].id());
     }
 
-    /// Whether a machine may lose its disk: every partition that counts on it has another complete replica, which runs.
+    /// Whether a machine can lose its disk: the fault budget allows it, and every partition that relies on the
+    /// node has another running in-sync replica.
     fn may_lose_disk(&self, at: usize) -> bool {
         let node = self.machines[at].id();
         let has_others = |image: Arc<MetadataImage>| truth::has_others(&self.machines, &image, node);
         self.budget.may_lose_disk() && self.newest_image().is_some_and(has_others)
     }
 
-    /// Whether the quorum goes on without any one node: there are three or more, and each votes with its present disk.
+    /// Whether the quorum survives the loss of any one node: at least three nodes are running, and each is a
+    /// voter with its current disk.
     fn can_lose_a_node(&self) -> bool {
         let views: Vec<_> =
             self.machines.iter().filter_map(|machine| QuorumView::of(machine.node()?)).collect();
@@ -198,19 +205,20 @@ impl Cluster {
             && views.iter().all(|view| view.voters.iter().all(|voters| voters.contains(view.key)))
     }
 
-    /// Whether a machine's node may die.
+    /// Whether the fault budget allows the node at `index` to crash.
     fn may_die(&self, at: usize) -> bool {
         self.budget.may_die(self.machines[at].id())
     }
 
-    /// As [`Cluster::end`], if there is anything to end.
+    /// Like [`SimCluster::crash`], but does nothing if the node is not running.
     pub fn end_if_running(&mut self, at: usize, how: End) {
         if self.machines[at].node().is_some() {
             self.end(at, how);
         }
     }
 
-    /// Stops a node in order, and watches meanwhile: where no controller answers it takes seconds.
+    /// Shuts a node down cleanly. Polls the oracles meanwhile, because a shutdown takes seconds if no
+    /// controller responds.
     pub async fn stop(&mut self, at: usize) {
         if self.machines[at].node().is_none() {
             return;
@@ -222,20 +230,21 @@ impl Cluster {
             }
             let outcome = stopping.await;
             if self.machines[at].node().is_none() {
-                return; // it had to end while it was stopping
+                return; // the node halted during its shutdown
             }
             self.machines[at].has_stopped(outcome);
         }
         self.end(at, End::Kill);
     }
 
-    /// Cuts what one machine sends to another, or mends it.
+    /// Blocks or unblocks the traffic from one machine to another.
     pub fn set_cut(&self, from: usize, to: usize, is_cut: bool) {
         let (from, to) = (self.ip(from), self.ip(to));
         if is_cut { self.world.net.cut(from, to) } else { self.world.net.mend(from, to) }
     }
 
-    /// A node that runs is watched; one that must end ends, as its process would.
+    /// Runs the continuous oracles on all running nodes. Kills any node that has decided to halt, as its real
+    /// process would exit.
     pub fn observe(&mut self) {
         self.look_at_damage();
         for at in 0..self.machines.len() {
@@ -255,7 +264,8 @@ impl Cluster {
         self.forgive();
     }
 
-    /// Whoever lost something counts as whole again once it is in sync everywhere.
+    /// Releases the fault budget held by each node that has recovered and is in sync in all its partitions
+    /// again.
     fn forgive(&mut self) {
         if !self.budget.is_used() {
             return;
@@ -273,23 +283,23 @@ impl Cluster {
         };
         for id in self.machines.iter().filter(is_whole).map(Machine::id) {
             if self.budget.caught_up(id) {
-                self.world.note(format_args!("node {id} is whole again"));
+                self.world.note(format_args!("node {id} has recovered"));
             }
         }
     }
 
-    /// Compares all replicas' records.
+    /// Compares the records of all replicas with each other and with the clients' history.
     pub fn compare(&mut self) {
         if !self.world.history().is_deaf {
             if self.world.store().is_some() {
-                // Whole logs begin in the pieces of the newest pointers.
+                // A complete log starts in the chunks that the newest pointers reference, so poll those first.
                 self.observe();
             }
             self.truth.compare(&self.world, &self.machines);
         }
     }
 
-    /// From now on nobody looks at the nodes.
+    /// Disables the oracles that inspect nodes for the rest of the run.
     pub(crate) fn look_away(&self) {
         self.world.history().is_deaf = true;
     }
@@ -298,7 +308,7 @@ impl Cluster {
         truth::newest_image(&self.machines)
     }
 
-    /// Lets time pass and watches.
+    /// Lets `ms` simulated milliseconds pass while polling the oracles. Returns early if the run is stopping.
     pub async fn pass(&mut self, ms: u64) {
         for _ in 0..ms.div_ceil(10) {
             if self.world.is_stopping() {
@@ -309,20 +319,22 @@ impl Cluster {
         }
     }
 
-    /// Watches until a client's task has ended. Nothing if an oracle complains first.
+    /// Waits for a client task while polling the oracles. Returns `None` if the run stops first, for example
+    /// after a violation.
     async fn watch<T>(&mut self, task: madsim::task::JoinHandle<T>) -> Option<T> {
         while !task.is_finished() {
             if self.world.is_stopping() {
                 return None;
             }
-            // The faults are over, so little changes between two looks.
+            // The faults have ended, so little changes between two polls.
             tokio::time::sleep(Duration::from_millis(50)).await;
             self.observe();
         }
-        Some(task.await.expect("nobody cancels a client, and its panic ends the run"))
+        Some(task.await.expect("client tasks are never cancelled, and a panic in one ends the run"))
     }
 
-    /// Lets time pass until metadata counts as committed that a node has not flushed, or so long.
+    /// Waits until some committed metadata is not yet flushed on the node at `index`, or for at most
+    /// `timeout_ms` milliseconds.
     async fn await_unflushed_metadata(&mut self, at: usize, ms_max: u64) {
         for _ in 0..ms_max {
             let of = |machine: &Machine| {
@@ -339,7 +351,7 @@ impl Cluster {
         }
     }
 
-    /// Nothing goes wrong any more, and every machine runs.
+    /// Ends all faults and starts every node that is not running.
     pub async fn heal(&mut self) {
         self.world.note("the faults end");
         self.world.calm();
@@ -353,7 +365,7 @@ impl Cluster {
             machine.set_clock(0);
             machine.inject(crate::shared::disk::DiskFaults::default());
             machine.disk().freeze_never();
-            // A log that has failed stays offline until its node starts again, which somebody sees to in the end.
+            // A failed log stays offline until its node restarts, which an operator would eventually do.
             if machine.disk().is_frozen() || machine.has_failed_log() {
                 self.end(at, End::Kill);
             }

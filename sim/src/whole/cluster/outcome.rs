@@ -1,4 +1,5 @@
-//! Compares the end of a run with the metadata at its end. Operators have added partitions and changed settings since the start.
+//! Checks the state of the nodes at the end of a run against the final metadata, in which operators may have
+//! added partitions and changed settings.
 
 use super::Cluster;
 use crate::whole::client::TopicInfo;
@@ -10,17 +11,19 @@ use highwater_core::metadata::MetadataImage;
 use highwater_protocol::Uuid;
 
 impl Cluster {
-    /// A topic as the newest metadata have it. O46: nobody deletes the topics of the workloads.
+    /// Looks a workload topic up in the newest metadata. Reports O46 if it is missing, because no client
+    /// deletes these topics.
     pub(super) fn topic_now(&self, name: &str) -> Option<TopicInfo> {
         let image = self.newest_image()?;
         let Some(topic) = image.topic(name) else {
-            self.world.history().complain("O46", format_args!("nobody has deleted {name}, and it is gone"));
+            self.world.history().complain("O46", format_args!("{name} is missing although no client deleted it"));
             return None;
         };
         Some(TopicInfo { name: name.to_owned(), id: Uuid(topic.id.0), partitions: topic.partition_count() })
     }
 
-    /// O46: each node holds exactly the replicas that its metadata give it, in their roles and with their settings.
+    /// O46: checks that each node hosts exactly the replicas that its metadata assign to it, with the right
+    /// roles and settings.
     pub(super) fn replicas_follow_metadata(&self) -> Result<(), String> {
         self.machines.iter().filter_map(Machine::node).try_for_each(|node| {
             follows_metadata(node, &node.image()).map_err(|why| format!("node {}: {why}", node.id()))
@@ -41,14 +44,14 @@ fn follows_metadata(node: &Node, image: &MetadataImage) -> Result<(), String> {
                 .inspect(|replica, _| replica.leader_epoch())
                 .map_err(|broken| broken.to_string())?;
             if leads_in != (state.leader == Some(node.id())).then_some(state.leader_epoch) {
-                return Err(format!("{name} leads in {leads_in:?}, and the metadata say {state:?}"));
+                return Err(format!("{name} leads in {leads_in:?}, but the metadata contain {state:?}"));
             }
             follows_settings(node, image, topic.id, &partition).map_err(|why| format!("{name} {why}"))?;
         }
     }
     let held = node.partition_table().all().len();
     if held != assigned {
-        return Err(format!("it holds {held} replicas, and the metadata give it {assigned}"));
+        return Err(format!("it hosts {held} replicas, but the metadata assign it {assigned}"));
     }
     Ok(())
 }
@@ -61,7 +64,7 @@ fn follows_settings(
 ) -> Result<(), String> {
     let config = image.topic_config(node.id(), node.fixed(), topic);
     if *partition.config() != config {
-        return Err(format!("has the settings {:?}, and the metadata say {config:?}", partition.config()));
+        return Err(format!("has the settings {:?}, but the metadata specify {config:?}", partition.config()));
     }
     let expected = (
         (
@@ -80,7 +83,7 @@ fn follows_settings(
     });
     match found {
         Ok(found) if found != expected => {
-            Err(format!("works with {found:?}, and its settings say {expected:?}"))
+            Err(format!("uses {found:?}, but its settings specify {expected:?}"))
         }
         _ => Ok(()),
     }

@@ -1,4 +1,5 @@
-//! Oracles for what a single replica deletes or keeps. Clients would notice it only if that replica came to lead.
+//! Oracles for the records that an individual replica deletes or retains. Clients would notice such an error
+//! only if that replica became the leader.
 
 use super::Cluster;
 use crate::shared::check::compaction::Found;
@@ -21,11 +22,11 @@ fn key(partition: &Partition) -> PartitionKey {
     (Uuid(partition.id().topic_id.0), partition.id().partition.0)
 }
 
-/// Where the log of each follower began at the last look, by partition, leader epoch and node.
+/// The start offsets of each follower's log at the previous poll, keyed by partition, leader epoch and node.
 #[derive(Debug, Default)]
 pub(super) struct LogStarts(SortedMap<(PartitionKey, LeaderEpoch, i32), Starts>);
 
-/// Where a follower's log begins.
+/// A follower's log start offset, local start offset and manifest pointer at one moment.
 #[derive(Clone, Copy, Debug)]
 struct Starts {
     log: Offset,
@@ -38,10 +39,12 @@ impl Starts {
         Self { log: replica.log_start(), local: replica.local_start(), pointer: *replica.pointer() }
     }
 
-    /// Whether it has deleted records by itself. It may hear of a pointer before its leader: of one that starts later, or of
-    /// one that ends tiering, with which it loses its cold records.
+    /// Whether the follower has deleted records on its own initiative since `before`. Deletions caused by a new
+    /// manifest pointer do not count, because a follower may receive the pointer before its leader does. Such a
+    /// pointer starts later, or ends tiering and so drops the cold records.
     fn has_deleted_since(&self, before: &Self) -> bool {
-        // A follower can start over at the store's end, and hear of the end of tiering, between two looks.
+        // Between two polls, a follower can both restart its log at the end of the tiered data and learn that
+        // tiering has ended.
         let was_tiered = before.log < before.local || before.pointer.is_tiered();
         let has_ended_tiering = was_tiered && !self.pointer.is_tiered();
         before.log < self.log && self.pointer.start < self.log && !has_ended_tiering
@@ -49,12 +52,13 @@ impl Starts {
 }
 
 impl LogStarts {
-    /// O13: a follower deletes nothing that its leader still has. What it had deleted before this leader's epoch does not count.
+    /// O13: checks that no follower deletes records that its leader still has. Deletions from before the
+    /// current leader epoch do not count.
     pub(super) fn look(&mut self, world: &World, machines: &[Machine]) {
         let (mut leaders, mut followers) = (SortedMap::new(), SortedMap::new());
         for machine in machines {
             for partition in machine.node().into_iter().flat_map(|node| node.partition_table().all()) {
-                // A broken cell is complained of elsewhere.
+                // Another check reports a broken cell.
                 let _ = partition.inspect(|replica, _| match replica.role() {
                     Role::Leader(it) => {
                         leaders.insert((key(&partition), it.leader_epoch), replica.log_start())
@@ -72,7 +76,7 @@ impl LogStarts {
                 self.0.get(&(key, epoch, node)).is_some_and(|before| starts.has_deleted_since(before));
             if let Some(leaders_start) = leaders.get(&(key, epoch)).filter(|it| has_deleted && *it < start) {
                 let what = format_args!(
-                    "{key:?}: node {node} has deleted up to {start}, and its leader only up to {leaders_start}"
+                    "{key:?}: node {node} has deleted up to {start}, but its leader only up to {leaders_start}"
                 );
                 world.history().complain("O13", what);
             }
@@ -82,7 +86,8 @@ impl LogStarts {
 }
 
 impl Cluster {
-    /// O36 for every replica of a compacted topic, once all of them have caught up: no deleted key is back.
+    /// O36: checks every replica of a compacted topic, after all have caught up. No deleted key may have
+    /// reappeared.
     pub(super) fn judge_compacted_replicas(&self) {
         for machine in &self.machines {
             for partition in machine.node().into_iter().flat_map(|node| node.partition_table().all()) {
@@ -92,14 +97,15 @@ impl Cluster {
                 let Ok(found) = partition.inspect(|_, log| records_of(log)) else { continue };
                 let mut history = self.world.history();
                 let verdict = found
-                    .map_err(|error| format!("the log does not read: {error}"))
+                    .map_err(|error| format!("the log cannot be read: {error}"))
                     .and_then(|found| history.kept[&key(&partition)].judge(&found, producer::number_of));
                 history.judge("O36", verdict.map_err(|why| format!("on node {}: {why}", machine.id())));
             }
         }
     }
 
-    /// O24 for the schema registry: its state is what a successor would load from the compacted log.
+    /// O24 for the schema registry: checks that its state equals the state that a successor would load from the
+    /// compacted log.
     pub(super) fn judge_compacted_schemas(&self) {
         let partitions =
             self.machines.iter().filter_map(Machine::node).flat_map(|node| node.partition_table().all());
@@ -118,7 +124,7 @@ impl Cluster {
 fn records_of(log: &Log) -> Result<SortedMap<i64, Found>, Box<dyn std::error::Error>> {
     let mut found = SortedMap::new();
     for located in log.batches_from(log.log_start()) {
-        let bytes = log.read_batch(located?.header.base_offset)?.ok_or("a batch that was listed is gone")?;
+        let bytes = log.read_batch(located?.header.base_offset)?.ok_or("a listed batch is missing")?;
         for record in batch::records(&bytes.into())? {
             let record = record?;
             found.insert(record.offset.0, (record.key.unwrap_or_default(), record.value));

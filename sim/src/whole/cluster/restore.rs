@@ -1,4 +1,4 @@
-//! O75: at the end of a run all disks are lost, or a topic is deleted, and the bucket brings them back.
+//! O75: at the end of a run, destroys all disks or deletes a topic, and checks a restore from the bucket.
 
 use super::budget::Budget;
 use super::{Cluster, truth};
@@ -19,24 +19,25 @@ use highwater_tier::restore::{PartitionEnd, Plan};
 use madsim::runtime::NodeHandle;
 use madsim::task::{JoinHandle, spawn_local};
 
-/// The topics that are read after a restore, as far as the run has them.
+/// The topics that are read and checked after a restore, if the run has them.
 const CHECKED: [&str; 7] = ["orders", "retained", ARCHIVE, PAYMENTS, RECEIPTS, PLACES, COMMONS];
 
-/// Longer than the delay of deletions and a sweep.
+/// A wait longer than the object deletion delay plus one garbage collection pass.
 const SWEPT_MS: u64 = 6000;
 
-/// What was committed before the loss.
+/// The committed log of each partition before the loss, against which the restored logs are checked.
 type LostLogs = SortedMap<PartitionKey, CommittedLog>;
 
 impl Cluster {
-    /// Replaces all disks, and the bucket by its copy from the time of the faults. Then restores the cluster, and reads it.
+    /// Wipes all disks and replaces the bucket with the copy taken during fault injection. Then restores the
+    /// cluster and checks its contents.
     pub(super) async fn restore_from_copy(&mut self, clients: &NodeHandle, mut rng: Rng) -> Option<()> {
         let world = self.world.clone();
         let (store, copy) = (world.store()?, self.bucket_copy.take()?);
         if !copy.keys().any(|name| name.starts_with(BACKUPS)) {
             return Some(());
         }
-        world.note("all disks are lost, and the bucket is as it was copied");
+        world.note("all disks are lost, and the bucket is reset to its copy");
         self.lose_all_disks();
         let lost = store.forget_cluster();
         *store.model.lock() = SimStore::new(rng.fork(), StoreFaults::draw(&mut rng)).with_objects(copy);
@@ -46,7 +47,7 @@ impl Cluster {
         let restorer = Restorer::new(Client::new(&world, rng.fork(), "restorer"));
         let plan = self.watch(spawn_unsendable(clients, move || restorer.restore_cluster())).await??;
         if rng.happens(500) {
-            // A download is cut short.
+            // Interrupt a download with a crash.
             self.pass(rng.within(0, 200)).await;
             self.end(rng.below(self.len() as u64) as usize, End::Kill);
             self.pass(rng.within(0, 3000)).await;
@@ -59,9 +60,9 @@ impl Cluster {
         Some(())
     }
 
-    /// Deletes a topic, and brings it back. A node may miss both, and return with its old log.
+    /// Deletes a topic and restores it. One node may be offline during both steps, and return with its old log.
     pub(super) async fn restore_deleted_topic(&mut self, clients: &NodeHandle, mut rng: Rng) -> Option<()> {
-        // The backup of the metadata is to have all that was changed and uploaded so far.
+        // The metadata backup must include all changes and uploads so far.
         self.await_tidy_store().await?;
         let (world, image) = (self.world.clone(), self.newest_image()?);
         let present: Vec<&str> = CHECKED.into_iter().filter(|name| image.topic(name).is_some()).collect();
@@ -78,7 +79,7 @@ impl Cluster {
             self.stop(absent).await;
         }
         self.pass(1500).await;
-        world.note(format_args!("{} is deleted, and comes back as {name}", topic.name));
+        world.note(format_args!("{} is deleted and restored as {name}", topic.name));
         self.truth.expect_restore(topic.id);
         let mut lost = LostLogs::new();
         for key in (0..topic.partitions).map(|index| topic.key(index)) {
@@ -103,7 +104,7 @@ impl Cluster {
         Some(())
     }
 
-    /// The machines get empty disks, and the oracles forget the cluster that was on them.
+    /// Gives every machine an empty disk, and resets the oracles' state for the lost cluster.
     fn lose_all_disks(&mut self) {
         for at in 0..self.len() {
             self.end_if_running(at, End::Kill);
@@ -143,7 +144,7 @@ impl Cluster {
             let mut verdict = found.is_prefix_of(lost, end, COMPACTED.contains(&&**name));
             let is_retained = name.starts_with("retained") || name.starts_with(ARCHIVE);
             if found.offsets.start != start && !is_retained {
-                verdict = Err(format!("its backup starts at {start}, and it reads as {:?}", found.offsets));
+                verdict = Err(format!("its backup starts at {start}, but it reads as {:?}", found.offsets));
             }
             world.history().judge("O75", verdict.map_err(|what| format!("restored {name} {index}: {what}")));
             if name == "orders" || name == PAYMENTS {
@@ -153,9 +154,9 @@ impl Cluster {
         Some(())
     }
 
-    /// A restored topic takes new records, and its replicas agree on them.
+    /// Checks that a restored topic accepts new records, and that its replicas converge on them.
     async fn write_on(&mut self, clients: &NodeHandle, rng: &mut Rng, name: &str) -> Option<()> {
-        // Records without a key do not fit the others.
+        // The other topics cannot take these records, which have no key.
         if !name.starts_with("orders") && !name.starts_with(ARCHIVE)
             || self.newest_image()?.topic(name).is_none()
         {
@@ -176,7 +177,7 @@ impl Cluster {
             acknowledged
         });
         if self.watch(written).await? == 0 {
-            self.world.history().complain("O75", format_args!("the restored {name} takes no records"));
+            self.world.history().complain("O75", format_args!("the restored {name} accepts no records"));
         }
         self.await_equality().await;
         self.compare();
@@ -184,7 +185,8 @@ impl Cluster {
     }
 }
 
-/// What still holds of a partition that is restored: only records that somebody sent are in it.
+/// Reduces a partition's history to the one guarantee that survives a restore: the log contains only values
+/// that a producer sent.
 fn sent_only(before: PartitionHistory) -> PartitionHistory {
     PartitionHistory {
         topic: before.topic,
@@ -194,7 +196,8 @@ fn sent_only(before: PartitionHistory) -> PartitionHistory {
     }
 }
 
-/// Runs the steps of a restore on the clients' machine. They are written for a command with one thread.
+/// Runs a restore on the clients' machine. Its future is not `Send`, because the restore code is written for a
+/// single-threaded command.
 fn spawn_unsendable<F: Future<Output = Option<Plan>> + 'static>(
     clients: &NodeHandle,
     begin: impl FnOnce() -> F + Send + 'static,

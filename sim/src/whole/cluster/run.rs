@@ -1,4 +1,5 @@
-//! One run of a cluster: a seed decides its size, its settings, its faults and what clients do.
+//! Runs one cluster simulation. The seed determines the cluster's size, its settings, the faults and the
+//! workload.
 
 use super::faults::{FaultInjector, KINDS, Kind};
 use super::store_faults::StoreOutages;
@@ -26,22 +27,24 @@ use madsim::runtime::{Handle, NodeHandle};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long clients may take to end once they are asked to.
+/// How long a client may take to finish after the stop signal.
 const CLIENTS_END_MAX: Duration = Duration::from_secs(60);
 
-/// Of a thousand runs, so many end with days that pass.
+/// The probability, in thousandths, that a run ends by skipping several days to check expiry.
 const DAYS_PERMILLE: u32 = 200;
 
-/// Of a thousand other runs that may end with a disaster, so many do.
+/// The probability, in thousandths, that a run ends with a disaster if its plan allows one and it does not
+/// check expiry.
 const DISASTER_PERMILLE: u32 = 400;
 
-/// Of a thousand runs whose deadlines are audited, in so many a leader is killed for it.
+/// The probability, in thousandths, that a run that audits deadlines also kills a leader to time the takeover.
 const TAKEOVER_PERMILLE: u32 = 300;
 
-/// Of a thousand runs that may have an object store, so many do.
+/// The probability, in thousandths, that a run has an object store if its plan allows one.
 const STORE_PERMILLE: u32 = 500;
 
-/// Tells the draws of what was added later from those of everything else, which stay as they were.
+/// `RESHAPE_SALT` and the following salts are XORed into the seed to give each optional feature its own
+/// generator. Adding a feature therefore does not change the other random choices of existing seeds.
 const SHAPE: u64 = 0x5348_4150_4500_0000;
 const ROAMING: u64 = 0x524f_414d_0000_0000;
 const SHARING: u64 = 0x5348_4152_4500_0000;
@@ -58,7 +61,8 @@ const LOW_DISKS: u64 = 0x4c4f_5744_4953_4b00;
 const STEPS: u64 = 0x5354_4550_5300_0000;
 const EDGE_CASES: u64 = 0x4544_4745_0000_0000;
 
-/// Records that a member forgets come back soon, and dead members go soon.
+/// Short share group timeouts, so that unacknowledged records are redelivered soon and dead members are removed
+/// soon.
 const SHARE_CONFIG: [(&str, &str); 8] = [
     ("group.share.min.heartbeat.interval.ms", "500"),
     ("group.share.heartbeat.interval.ms", "500"),
@@ -73,81 +77,86 @@ const SHARE_CONFIG: [(&str, &str); 8] = [
 pub(super) const TRANSACTION_CONFIG: [(&str, &str); 2] =
     [("transaction.state.log.num.partitions", "2"), ("transaction.state.log.segment.bytes", "4096")];
 
-/// What a run is a function of, beside the build.
+/// The inputs of a cluster run. Together with the build, they completely determine the run.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterPlan {
-    /// Decides everything that is drawn.
+    /// The seed for all random choices in the run.
     pub seed: u64,
-    /// Guards that are switched off.
+    /// The guards (safety checks in the broker) that are disabled for this run.
     pub off: Vec<Guard>,
-    /// Whether acks=all waits for the disk; drawn if not given.
+    /// Whether acks=all waits for a disk sync. `None` lets the seed decide.
     pub durable: Option<bool>,
-    /// How many nodes there are; drawn if not given.
+    /// The number of nodes. `None` lets the seed decide.
     pub nodes: Option<usize>,
-    /// How long faults go on, in simulated milliseconds; drawn if not given.
+    /// The duration of fault injection, in simulated milliseconds. `None` lets the seed decide.
     pub trouble_ms: Option<u64>,
-    /// What kinds of faults are drawn.
+    /// The profile that selects the kinds of random faults.
     pub profile: Profile,
-    /// The faults themselves; drawn from the profile if not given.
+    /// The scripted faults. With `None`, faults are picked at random according to `profile`.
     pub faults: Option<Vec<PlannedFault>>,
-    /// Whether given power cuts wait, for a short time, until metadata counts as committed that the node has not flushed.
+    /// Whether a scripted power loss first waits briefly until the node has committed but unflushed metadata.
     pub lies_in_wait: bool,
-    /// What an operator does to the cluster's shape; drawn if not given.
+    /// The changes that an operator makes to replicas, leaders and voters during the run. `None` lets the seed
+    /// decide.
     pub reshape: Option<Vec<Reshape>>,
-    /// What clients do, to a topic of so many partitions; if not given, the usual.
+    /// A scripted workload and the partition count of its topic. `None` selects the default workload.
     pub clients: Option<(i32, Workload)>,
-    /// Whether nodes come back at other addresses now and then, and topics are made to which nobody writes. Seeds of before
-    /// there was that go without.
+    /// Whether nodes sometimes restart at a different address, and a client creates topics that stay idle.
+    /// Disabled for seeds recorded before this feature existed.
     pub roams: bool,
-    /// Whether a share group works on the first topic. Seeds of before there were such groups go without.
+    /// Whether a share group consumes the first topic. Disabled for seeds recorded before this feature existed.
     pub shares: bool,
-    /// Whether clients write to a compacted topic. Seeds of before they did go without.
+    /// Whether clients write to a compacted topic. Disabled for seeds recorded before this feature existed.
     pub keeps: bool,
-    /// Whether logs are damaged now and then. Seeds of before they were go without.
+    /// Whether logs may be silently corrupted. Disabled for seeds recorded before this feature existed.
     pub damages: bool,
     /// Whether clients use transactions.
     pub transacts: bool,
-    /// Whether there are users and ACLs.
+    /// Whether the run has SASL users and ACLs.
     pub has_acls: bool,
-    /// Whether a group changes between the classic protocol and that of KIP-848.
+    /// Whether a consumer group switches between the classic protocol and the KIP-848 protocol.
     pub migrates: bool,
-    /// Whether most seeds have clients of the schema registry.
+    /// Whether the run may include schema registry clients. If so, most seeds include them.
     pub has_schemas: bool,
-    /// Whether wall clocks jump, nodes stay away for long, and keys of the compacted topic are deleted for good.
+    /// Whether wall clocks jump, nodes stay offline for long periods, and keys of the compacted topic are
+    /// deleted permanently.
     pub ages: bool,
-    /// Whether a client sends the requests of tools, and the nodes have racks.
+    /// Whether a client sends the requests of administrative tools, and the nodes are assigned to racks.
     pub has_tools: bool,
-    /// Whether the features share a topic, and an operator changes the topics of all of them and restarts their leaders.
+    /// Whether several features use one topic at once, while an operator alters the topics of all features and
+    /// restarts their leaders.
     pub mixes: bool,
-    /// Whether producers and consumers die or stall, and deadlines are audited at the end.
+    /// Whether producers and consumers crash or stall, and deadlines are audited at the end of the run.
     pub has_stragglers: bool,
-    /// Whether about half of the seeds have an object store.
+    /// Whether the run may have an object store. If so, about half of the seeds have one.
     pub has_store: bool,
-    /// Whether disks are short of room now and then, in runs with an object store.
+    /// Whether disks sometimes run low on free space. Applies only to runs with an object store.
     pub has_low_disks: bool,
-    /// Whether the sizes of steps and answers are drawn, so small that a run crosses them.
+    /// Whether the size limits of processing steps and responses are randomly set so low that a run reaches
+    /// them.
     pub has_small_steps: bool,
-    /// Whether clients repeat changes, give one name to many things, and lose rights that they use.
+    /// Whether clients repeat changes, use the same name for different resources, and lose permissions that
+    /// they are using.
     pub has_edge_cases: bool,
-    /// The run may end with one of these faults beyond the budget.
+    /// The disasters (faults beyond the fault budget) with which the run may end.
     pub disasters: Vec<Disaster>,
-    /// What is left out, to see whether it matters.
+    /// The parts of the run that are disabled, to find out whether a failure depends on them.
     pub without: Vec<RunPart>,
-    /// Faults end after so many milliseconds at the latest.
+    /// An upper limit on the duration of fault injection, in simulated milliseconds.
     pub trouble_ms_max: Option<u64>,
-    /// Whether no oracle looks at the nodes, so that it can be told what that costs.
+    /// Whether the oracles that inspect nodes are disabled, so that their cost can be measured.
     pub is_blind: bool,
-    /// Whether the trace is shown while the run goes.
+    /// Whether to print each trace event as it happens.
     pub is_printing: bool,
 }
 
 impl ClusterPlan {
-    /// The run of a seed with everything as it should be.
+    /// Returns the default plan for `seed`, with all guards enabled.
     pub fn of(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
 
-    /// The run of a scenario with everything as it should be.
+    /// Returns the plan that runs `scenario`, with all guards enabled.
     pub fn of_scenario(scenario: &Scenario) -> Self {
         if scenario.drawn {
             let Scenario { roams, shares, keeps, damages, transacts, has_acls, migrates, .. } = *scenario;
@@ -180,7 +189,8 @@ impl ClusterPlan {
         }
     }
 
-    /// The parts that a scenario switches on whether the rest of it is drawn or told.
+    /// Returns a plan with the optional features that a scenario enables regardless of whether it is random or
+    /// scripted.
     fn with_extras_of(scenario: &Scenario) -> Self {
         let Scenario { has_schemas, has_tools, mixes, has_stragglers, has_store, .. } = *scenario;
         let disasters = if scenario.has_disasters { Disaster::ALL.into() } else { Vec::new() };
@@ -199,51 +209,52 @@ impl ClusterPlan {
     }
 }
 
-/// What a run can do without.
+/// An optional part of a cluster run, which shrinking or `HIGHWATER_CLUSTER_WITHOUT` can disable. That variable
+/// accepts the variant names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunPart {
-    /// The share group.
+    /// The share group workload.
     Shares,
-    /// The compacted topic.
+    /// The workload on the compacted topic.
     Keeping,
-    /// Nodes that come back elsewhere, and topics to which nobody writes.
+    /// Nodes that restart at a different address, and idle topics.
     Roaming,
-    /// The operator who changes the cluster's shape.
+    /// The operator that changes replicas, leaders and voters.
     Reshape,
-    /// Damaged logs.
+    /// Silent log corruption.
     Damage,
-    /// The clients of transactions.
+    /// The transactional clients.
     Transactions,
-    /// Users and ACLs.
+    /// SASL users and ACLs.
     Acls,
-    /// The group that changes its protocol.
+    /// The consumer group that switches between rebalance protocols.
     Migration,
-    /// The clients of the schema registry.
+    /// The schema registry's clients.
     Schemas,
-    /// Clocks that jump, and long absences.
+    /// Clock jumps and long node outages.
     Ageing,
-    /// The requests of tools.
+    /// The client that sends the requests of administrative tools.
     Tools,
-    /// The topic that the features share, and its operator.
+    /// The topic that several features use at once, and its operator.
     Mixing,
-    /// Clients that die or stall, and the audit of deadlines.
+    /// Clients that crash or stall, and the final audit of deadlines.
     Stragglers,
-    /// Faults beyond the budget.
+    /// The faults beyond the fault budget at the end of a run.
     Disasters,
-    /// The object store.
+    /// The object store and tiered storage.
     Store,
-    /// Disks that are short of room.
+    /// Disks that run low on free space.
     LowDisks,
-    /// The small sizes of steps and answers.
+    /// The small size limits on processing steps and responses.
     SmallSteps,
-    /// Repeated changes, equal names, and rights that are lost while in use.
+    /// Repeated changes, names used for several resources, and permissions revoked while in use.
     EdgeCases,
-    /// Faults of one kind.
+    /// All random faults of the given kind.
     Fault(Kind),
 }
 
 impl RunPart {
-    /// All there are.
+    /// Returns all optional parts, including one for each fault kind.
     pub fn all() -> impl Iterator<Item = Self> {
         let parts = [
             Self::Shares,
@@ -268,7 +279,7 @@ impl RunPart {
         parts.into_iter().chain(KINDS.map(Self::Fault))
     }
 
-    /// As the environment names it.
+    /// Returns the part's name as `HIGHWATER_CLUSTER_WITHOUT` accepts it.
     pub fn name(self) -> String {
         match self {
             Self::Fault(kind) => format!("{kind:?}"),
@@ -282,12 +293,12 @@ impl ClusterPlan {
         !self.without.contains(&part)
     }
 
-    /// Whether this run has an object store.
+    /// Whether this plan's seed and options give the run an object store.
     pub fn draws_store(&self) -> bool {
         self.has_store && self.has(RunPart::Store) && Rng::new(!self.seed ^ STORE).happens(STORE_PERMILLE)
     }
 
-    /// The environment in which the tests run this again.
+    /// Returns the environment variable assignments with which the cluster test reproduces this run.
     fn variables(&self) -> String {
         let mut variables = run::variables("HIGHWATER_CLUSTER_SEED", self.seed, &self.off);
         if self.is_blind {
@@ -300,7 +311,7 @@ impl ClusterPlan {
         if let Some(ms) = self.trouble_ms_max {
             variables += &format!(" HIGHWATER_CLUSTER_MS_MAX={ms}");
         }
-        // What the plan was told from outside.
+        // Pass on the variables that configured this plan.
         for name in ["CLUSTER_NODES", "CLUSTER_MS", "CLUSTER_PROFILE", "CLUSTER_SCENARIO"] {
             if let Ok(value) = std::env::var(format!("HIGHWATER_{name}")) {
                 variables += &format!(" HIGHWATER_{name}={value}");
@@ -310,7 +321,7 @@ impl ClusterPlan {
     }
 }
 
-/// Runs a plan, on a thread of its own.
+/// Runs a cluster simulation on a dedicated thread.
 pub fn run(plan: &ClusterPlan) -> RunResult {
     let whole = plan.clone();
     let again = format!("{} cargo sim --test cluster", plan.variables());
@@ -341,7 +352,8 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     let world = World::new(nodes, net, is_durable, plan.is_printing);
     *shared.lock() = Some(world.clone());
     let mut config = config(&mut rng, nodes, is_durable);
-    // A power cut may take acknowledged records from a node that is alone, and with them half a transaction.
+    // Without replicas or durable acks, a power loss can discard acknowledged records, and with them half a
+    // transaction.
     plan.transacts &= plan.has(RunPart::Transactions) && (nodes >= 3 || is_durable);
     plan.migrates &= plan.has(RunPart::Migration) && (nodes >= 3 || is_durable);
     plan.mixes &= plan.has(RunPart::Mixing) && (nodes >= 3 || is_durable);
@@ -466,7 +478,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     cluster.heal().await;
     cluster.await_health().await;
     finish(&plan, &mut cluster, &clients, rng, workload).await;
-    // Live tasks of a dropped runtime leak: end them, and let madsim notice.
+    // The live tasks of a dropped runtime leak, so kill them and give madsim time to clean up.
     Handle::current().kill(clients.id());
     cluster.await_quiet().await;
     for at in 0..nodes {
@@ -475,7 +487,8 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
-/// Starts the tools, the clients of the common topic and the stragglers, as far as the plan has them.
+/// Starts the optional clients that the plan enables: those of the mixed topic, the tools, the edge cases and
+/// the stragglers.
 async fn begin_extras(
     plan: &ClusterPlan,
     world: &Arc<World>,
@@ -507,7 +520,7 @@ async fn begin_extras(
     }
 }
 
-/// The faults that a plan lists or has drawn.
+/// Creates the injector for a plan's scripted or random faults.
 fn trouble_of(plan: &ClusterPlan, rng: Rng, reshape: &[Reshape]) -> FaultInjector {
     let mut trouble = match &plan.faults {
         Some(faults) => FaultInjector::planned(rng, faults, plan.lies_in_wait),
@@ -515,10 +528,10 @@ fn trouble_of(plan: &ClusterPlan, rng: Rng, reshape: &[Reshape]) -> FaultInjecto
     };
     trouble.leave_out(|kind| !plan.has(RunPart::Fault(kind)));
     if reshape.contains(&Reshape::Voters) {
-        // Voters are taken away already.
+        // The operator already removes voters, and a lost disk would remove another.
         trouble.leave_out(|kind| kind == Kind::EmptyDisk);
     }
-    // In the other half of the runs all disks hold what was written.
+    // The other half of the runs have no log corruption.
     let mut damage_rng = Rng::new(plan.seed ^ DAMAGE);
     if plan.damages && damage_rng.happens(500) {
         trouble.damage_logs(damage_rng);
@@ -526,7 +539,8 @@ fn trouble_of(plan: &ClusterPlan, rng: Rng, reshape: &[Reshape]) -> FaultInjecto
     trouble
 }
 
-/// After the faults: groups settle, clients end, and all that was promised to them is there.
+/// Runs the checks after the faults: groups stabilise, clients finish, and all acknowledged data is present.
+/// May then run a restore, an expiry check or a disaster.
 async fn finish(
     plan: &ClusterPlan,
     cluster: &mut Cluster,
@@ -545,7 +559,7 @@ async fn finish(
         });
         cluster.watch(settled).await?;
     }
-    world.note("clients are asked to end");
+    world.note("stopping the clients");
     world.stop();
     for task in workload.tasks {
         if tokio::time::timeout(CLIENTS_END_MAX, task).await.is_err() {
@@ -588,7 +602,7 @@ async fn finish(
     Some(())
 }
 
-/// The checks that need a healthy cluster in which nobody else works.
+/// Runs the checks that need a healthy cluster with no other active clients.
 async fn audit(
     plan: &ClusterPlan,
     cluster: &mut Cluster,
@@ -618,8 +632,8 @@ async fn audit(
     Some(())
 }
 
-/// What an operator does to the cluster's shape: in a third of the runs nothing. Voters are taken away only where none
-/// loses its disk, for both at once may be a majority.
+/// Picks the changes that an operator makes to replicas, leaders and voters; a third of the runs have none.
+/// Voters are removed only in runs without disk loss, because both together could cost the majority.
 fn draw_reshape(rng: &mut Rng, nodes: usize) -> Vec<Reshape> {
     if nodes < 3 || rng.happens(330) {
         return Vec::new();
@@ -629,7 +643,8 @@ fn draw_reshape(rng: &mut Rng, nodes: usize) -> Vec<Reshape> {
     kinds.into_iter().filter(|_| rng.happens(600)).collect()
 }
 
-/// Watches the cluster while it is set up.
+/// Polls the oracles until the workload's setup task finishes, and returns the workload. Reports L8 if the
+/// setup takes more than a minute.
 async fn setup(
     world: &Arc<World>,
     cluster: &mut Cluster,
@@ -641,7 +656,7 @@ async fn setup(
         if tokio::time::Instant::now() > deadline {
             world
                 .history()
-                .complain("L8", "no topic could be made within a minute of a healthy cluster's start");
+                .complain("L8", "no topic could be created within a minute of a healthy cluster's start");
         }
         if world.is_stopping() {
             break;
@@ -650,7 +665,8 @@ async fn setup(
     begun.await.unwrap_or_default()
 }
 
-/// What rarely happens in production happens all the time here, as in a run of one node; and replicas as many nodes allow.
+/// Picks a random broker configuration as for a single-node run, which makes rare events frequent, and adds
+/// replication settings that fit the node count.
 pub(super) fn config(rng: &mut Rng, nodes: usize, is_durable: bool) -> ConfigMap {
     let mut config = crate::whole::run::config(rng, is_durable);
     let mut set = |name: &str, values: &[&str]| {

@@ -1,13 +1,15 @@
-//! Makes a failing run smaller: without whole parts of it, and with less time for faults, as long as the same oracle complains.
+//! Shrinks a failing run: disables its optional parts and shortens fault injection, as long as the same oracle
+//! still reports a violation.
 
 use super::run::{ClusterPlan, RunPart, run};
 use crate::whole::run::RunResult;
 use std::io::Write;
 
-/// Shrinks the plan of a failed run. Each part costs one run, and so does each halving of the time.
+/// Shrinks the plan of a failed run, and returns the result of the smallest run that still fails. Each optional
+/// part costs one run, as does each halving of the fault duration.
 pub fn shrink(plan: &ClusterPlan, failed: RunResult) -> RunResult {
     let Some(oracle) = failed.complaint.as_ref().map(|complaint| complaint.oracle) else { return failed };
-    // Not by `eprintln!`: the test runner would keep that until the end, minutes from now.
+    // Avoid `eprintln!`, whose output the test runner would capture until the test ends, minutes later.
     let _ = writeln!(std::io::stderr(), "seed {} fails with {oracle}; making the run smaller", plan.seed);
     let (mut best, mut outcome) = (plan.clone(), failed);
     let mut try_out = |candidate: ClusterPlan, best: &mut ClusterPlan| {

@@ -1,4 +1,5 @@
-//! What goes wrong with the object store for a while, beside the faults of single requests.
+//! Injects temporary object store faults into a cluster run: outages and missing objects. These add to the
+//! random faults of individual requests.
 
 use super::Cluster;
 use crate::shared::rng::Rng;
@@ -6,27 +7,28 @@ use crate::shared::tier::Outage;
 use crate::whole::workload::tiers::ARCHIVE;
 use highwater_tier::names::topic_prefix;
 
-/// What ends a fault.
+/// A scheduled action that ends an object store fault.
 #[derive(Clone, Copy, Debug)]
 enum Undo {
-    /// The store serves one node again, or all.
+    /// Ends the outage for the given node, or with `None` the outage for all nodes.
     Serve(Option<usize>),
-    /// An operator recovers the objects that somebody deleted.
+    /// Restores the objects that were deleted by accident, as an operator would.
     PutBack,
 }
 
-/// The store's faults of one run.
+/// Schedules one run's object store outages, missing objects and periods of low disk space.
 #[derive(Debug)]
 pub(super) struct StoreOutages {
     rng: Rng,
-    /// About half of the kinds are off in a run.
+    /// The kinds of outage enabled in this run, which are about half of all kinds.
     outages: Vec<Outage>,
     loses_objects: bool,
     next_at_ms: u64,
     ongoing: Vec<(u64, Undo)>,
-    /// When the bucket is copied, for a restore at the end of the run.
+    /// The time, in milliseconds, at which to copy the bucket for a restore at the end of the run.
     copy_at_ms: Option<u64>,
-    /// When which machine's disk becomes short of room, or has room again.
+    /// The scheduled changes of free disk space: the time in milliseconds, the machine index, and whether space
+    /// is low from then on.
     low_disks: Vec<(u64, usize, bool)>,
 }
 
@@ -43,7 +45,8 @@ impl StoreOutages {
         }
     }
 
-    /// A third of the disks become short of room, so that uploaded segments leave them early. Half of those stay so.
+    /// Schedules low free space for about a third of the disks, so that uploaded segments are deleted early.
+    /// Half of those disks never recover.
     pub(super) fn lower_disks(&mut self, mut rng: Rng, nodes: usize, trouble_ms: u64) {
         for at in 0..nodes {
             if !rng.happens(330) {
@@ -57,10 +60,10 @@ impl StoreOutages {
         }
     }
 
-    /// Begins and ends what is due.
+    /// Starts and ends the store faults that are due at `now_ms`.
     pub(super) fn step(&mut self, cluster: &mut Cluster, now_ms: u64) {
         let world = cluster.world.clone();
-        let store = world.store().expect("only a run with a store has its faults");
+        let store = world.store().expect("store faults are injected only in a run with a store");
         for (_, undo) in self.ongoing.extract_if(.., |(at, _)| *at <= now_ms) {
             world.note(format_args!("the store: {undo:?}"));
             match undo {
@@ -69,7 +72,7 @@ impl StoreOutages {
             }
         }
         for (_, at, is_low) in self.low_disks.extract_if(.., |(at_ms, ..)| *at_ms <= now_ms) {
-            world.note(format_args!("the disk of node {} is short of room: {is_low}", at + 1));
+            world.note(format_args!("the disk of node {} is low on space: {is_low}", at + 1));
             cluster.machine(at).disk().set_low(is_low);
         }
         if self.copy_at_ms.take_if(|at| *at <= now_ms).is_some() {
@@ -85,7 +88,7 @@ impl StoreOutages {
             let archive = cluster.newest_image().and_then(|image| Some(image.topic(ARCHIVE)?.id));
             let pick = self.rng.next_u64() as usize;
             let lost = archive.and_then(|id| store.model.lock().take_away(&topic_prefix(id), pick));
-            world.note(format_args!("somebody deletes {lost:?}"));
+            world.note(format_args!("accidental deletion of {lost:?}"));
             self.ongoing.push((ends_at_ms, Undo::PutBack));
         } else if !self.outages.is_empty() {
             let outage = *self.rng.pick(&self.outages);

@@ -1,4 +1,5 @@
-//! O65: after `kill -9` of a leader in a healthy cluster, a producer with acks=all soon gets acknowledgements again.
+//! O65: after a leader in a healthy cluster is killed with `kill -9`, a producer with acks=all soon receives
+//! acknowledgements again.
 
 use super::{Cluster, truth};
 use crate::whole::client::{Client, TopicInfo};
@@ -8,11 +9,13 @@ use bytes::Bytes;
 use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
-/// It usually takes about a second. If the node was the active controller, too, an election comes first, and votes may be split.
+/// The longest acceptable time until a new leader acknowledges writes. A takeover usually needs about a second.
+/// If the killed node was also the active controller, an election comes first, and its votes may be split.
 const TAKEOVER_MAX: Duration = Duration::from_secs(4);
 
 impl Cluster {
-    /// Kills the leader of the topic's first partition, if the cluster can do without it, and starts it again afterwards.
+    /// Kills the leader of the topic's first partition, checks how long the takeover lasts (O65), and restarts
+    /// the node. Does nothing if the cluster cannot spare the node.
     pub(super) async fn audit_takeover(
         &mut self,
         clients: &NodeHandle,
@@ -31,7 +34,7 @@ impl Cluster {
         self.world.note(format_args!("another node has taken over after {took:?}"));
         if took > TAKEOVER_MAX {
             let what =
-                format_args!("{} 0 takes no records for {took:?} after its leader was killed", topic.name);
+                format_args!("{} 0 accepts no records for {took:?} after its leader was killed", topic.name);
             self.world.history().complain("O65", what);
         }
         self.start(at).await;
@@ -40,7 +43,8 @@ impl Cluster {
     }
 }
 
-/// How long it takes until a record is acknowledged, or a little more than [`TAKEOVER_MAX`].
+/// Retries a write until it is acknowledged, and returns the elapsed time. Gives up once that exceeds
+/// [`TAKEOVER_MAX`].
 async fn write_again(mut client: Client, topic: TopicInfo) -> Duration {
     const VALUE: &str = "taken over";
     client.world.history().sends(&topic, VALUE);

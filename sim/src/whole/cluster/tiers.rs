@@ -1,4 +1,5 @@
-//! The oracles that hold replicas against the object store: all the time (O71, O72, O76), and once the faults are over (O73).
+//! The oracles that check replicas against the object store: continuously (O71, O72, O76), and after the faults
+//! have ended (O73).
 
 use super::Cluster;
 use crate::shared::rng::Rng;
@@ -24,24 +25,26 @@ use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Late requests land within 6 s, and the sweep needs a backup that is older than the delay of deletions.
+/// The number of polls, `SETTLE_STEP_MS` apart, for which the store may take to settle. Late requests take
+/// effect within 6 s, and garbage collection needs a backup that is older than the deletion delay.
 const SETTLE_STEPS_MAX: u64 = 200;
 const SETTLE_STEP_MS: u64 = 200;
 
-/// A write and a read take five round trips of up to 20 ms, and perhaps a flush. A request to the hanging store takes a second.
+/// The time limit for writing a record and reading it back while the store hangs. That needs five round trips
+/// of up to 20 ms and perhaps a flush, whereas a request to the hanging store would take at least a second.
 const WARM_TIME_MAX: Duration = Duration::from_millis(400);
 
 const COLD_READERS: usize = 6;
 
-/// The largest batch that a producer sends to a tiered topic.
+/// The size of the largest batch that a producer sends to a tiered topic.
 const BATCH_BYTES_MAX: u64 = 1000;
 
-/// Where each replica's disk began and ended at the last look, by node.
+/// The local start offset and log end offset of each replica at the previous poll, keyed by node and partition.
 #[derive(Debug, Default)]
 pub(super) struct LocalLogs(SortedMap<(i32, PartitionKey), (i64, i64)>);
 
 impl Cluster {
-    /// The replicas of the nodes that run and whose disk takes what they write.
+    /// Returns the replicas on all running nodes whose disk is not frozen.
     fn sound_replicas(&self) -> Vec<(Arc<Node>, Arc<Partition>)> {
         let nodes =
             self.machines.iter().filter(|machine| !machine.disk().is_frozen()).filter_map(|it| it.node());
@@ -52,14 +55,15 @@ impl Cluster {
             .collect()
     }
 
-    /// Copies what was committed, audits new pointers and deletions, and looks at the two starts of each replica.
+    /// Records the newly committed batches, audits new manifest pointers and object deletions, and checks each
+    /// replica's start offsets and each node's cold read memory.
     pub(super) fn look_at_store(&mut self) {
         let world = self.world.clone();
         let Some(store) = world.store() else { return };
         store.model.lock().advance(store.clock.now());
         for (node, partition) in self.sound_replicas() {
             store.learn(&world, node.id().0, &partition);
-            // A broken cell is complained of elsewhere.
+            // Another check reports a broken cell.
             let _ = partition.inspect(|replica, _| self.look_at_starts(node.id().0, &partition, replica));
         }
         if let Some(image) = self.truth.newest() {
@@ -69,7 +73,8 @@ impl Cluster {
         self.look_at_read_memory(store);
     }
 
-    /// O71: the replica's pointer names all that its disk lacks.
+    /// O71: checks that the replica's manifest pointer covers all records between its log start and its local
+    /// start. Also counts local deletions.
     fn look_at_starts(&mut self, node: i32, partition: &Partition, replica: &Replica) {
         let (start, local_start, pointer) = (replica.log_start(), replica.local_start(), replica.pointer());
         let key = (node, key_of(partition.id()));
@@ -94,7 +99,8 @@ impl Cluster {
         }
     }
 
-    /// O73: with nobody writing any more, all is uploaded, disks are small, and the store has nothing that nobody needs.
+    /// O73: after all writes have stopped, waits until everything is uploaded, local retention has been
+    /// applied, and the store contains no garbage.
     pub(super) async fn await_tidy_store(&mut self) -> Option<()> {
         let world = self.world.clone();
         let Some(store) = world.store() else { return Some(()) };
@@ -142,7 +148,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// O70, O76: readers find everything. Then the store hangs, sometimes for hours, and only cold readers notice.
+    /// O70, O76: checks that consumers can read all records. Then makes the store hang, sometimes for hours,
+    /// and checks that only cold reads are affected.
     pub(super) async fn audit_store(
         &mut self,
         clients: &NodeHandle,
@@ -168,7 +175,7 @@ impl Cluster {
         for reader in cold {
             let code = self.watch(reader).await?.map_or(ErrorCode::None, |(code, _)| code);
             if code.is_error() && !code.is_retriable() && code != ErrorCode::OffsetOutOfRange {
-                world.history().complain("O76", format_args!("the store hangs, and a reader gets {code}"));
+                world.history().complain("O76", format_args!("the store hangs, and a reader receives {code}"));
             }
         }
         if skips_hours {
@@ -177,19 +184,20 @@ impl Cluster {
             self.pass(700).await;
             self.compare();
         }
-        world.note("the store is back");
+        world.note("the store has recovered");
         store.model.lock().set_outage(None, None);
         self.await_tidy_store().await
     }
 
-    /// O76: the cold reads of each node stay within their memory. Only a block that is larger may exceed it.
+    /// O76: checks that each node's cold reads stay within their memory limit. Only a single block that is
+    /// larger than the limit may exceed it.
     fn look_at_read_memory(&self, store: &RunStore) {
         let limit = store.read_memory_bytes.max(store.block_bytes + BATCH_BYTES_MAX);
         for node in self.machines.iter().filter_map(Machine::node) {
             let used = node.shell().cold.figures().memory_bytes as u64;
             if used > limit {
                 let what = format_args!(
-                    "the cold reads of node {} have {used} bytes, and may have {limit}",
+                    "the cold reads of node {} use {used} bytes, but the limit is {limit}",
                     node.id()
                 );
                 self.world.history().complain("O76", what);
@@ -198,19 +206,21 @@ impl Cluster {
     }
 }
 
-/// The store has all that is stable, and a replica with cold records has their epochs and producers.
+/// Checks that all records below the last stable offset are uploaded, and that a replica with cold records has
+/// loaded their producer snapshot.
 fn is_uploaded(replica: &Replica) -> Result<(), String> {
     let (pointer, stable) = (replica.pointer(), replica.last_stable_offset());
     if pointer.end.max(replica.log_start()) < stable {
         return Err(format!("the records up to {stable} are not uploaded: {pointer:?}"));
     }
     if replica.log_start() < replica.local_start() && replica.border_end().is_none() {
-        return Err("it has cold records, and no border".to_owned());
+        return Err("it has cold records, but no producer snapshot".to_owned());
     }
     Ok(())
 }
 
-/// Without its oldest segment, the disk has less than `local.retention.bytes`.
+/// Checks that the local segments other than the oldest total at most `local.retention.bytes`, unless the
+/// oldest is not uploaded yet.
 fn keeps_little(config: &TopicConfig, replica: &Replica, log: &Log) -> Result<(), String> {
     let limit = config.tiering.local_retention.size_bytes_max.filter(|_| config.is_tiered());
     let oldest = log.segments().find(|segment| segment.end > replica.local_start());
@@ -219,13 +229,14 @@ fn keeps_little(config: &TopicConfig, replica: &Replica, log: &Log) -> Result<()
         log.segments().filter(|segment| segment.base > oldest.base).map(|segment| segment.bytes).sum();
     if rest > limit && oldest.end <= replica.pointer().end {
         return Err(format!(
-            "its disk has {rest} bytes behind the uploaded {oldest:?}, and is to keep {limit}"
+            "its disk has {rest} bytes after the uploaded {oldest:?}, but should retain only {limit}"
         ));
     }
     Ok(())
 }
 
-/// `retention.bytes` counts both tiers, and each byte once. Whole pieces or segments go.
+/// Checks that `retention.bytes` applies to local and tiered data together, and counts each byte once. Allows
+/// for retention deleting only entire chunks or segments.
 fn retains_by_size(
     store: &RunStore,
     config: &TopicConfig,
@@ -234,7 +245,7 @@ fn retains_by_size(
     is_restored: bool,
 ) -> Result<(), String> {
     let (logs, start) = (store.committed(), replica.log_start().0);
-    // Of a restored log, the oracles have only what was on a disk.
+    // For a restored log, the oracles know only the records that were on a disk.
     let is_known = |log: &&CommittedLog| log.whole_from <= start && log.end == replica.high_watermark().0;
     let log = logs.get(&key_of(replica.partition())).filter(is_known);
     let (Some(log), Some(limit)) = (log, config.retention_bytes.and_then(|limit| u64::try_from(limit).ok()))
@@ -242,16 +253,17 @@ fn retains_by_size(
         return Ok(());
     };
     let kept: u64 = log.within(start..log.end).iter().map(|batch| batch.bytes.len() as u64).sum();
-    // Retention had counted the end of the log, too, which was not uploaded and is lost in a restore.
+    // Retention also counted the end of the log, which was not uploaded and is lost in a restore.
     let kept_min = if start == 0 || is_restored { 0 } else { limit };
     let kept_max = limit + piece_bytes.max(config.segment_bytes as u64) + BATCH_BYTES_MAX;
     if !(kept_min..=kept_max).contains(&kept) {
-        return Err(format!("it has {kept} bytes from offset {start} on, and retention.bytes is {limit}"));
+        return Err(format!("it has {kept} bytes from offset {start} on, but retention.bytes is {limit}"));
     }
     Ok(())
 }
 
-/// O76: writes records, and reads each at once. The slowest counts, unless a leader changes.
+/// O76: writes a few records and reads each back immediately, within `WARM_TIME_MAX`. Stops without a violation
+/// if a request fails, as after a leader change.
 async fn time_warm_records(mut client: Client, topic: TopicInfo) -> Option<()> {
     for number in 0..4 {
         let value = format!("warm {number} {}", "x".repeat(400));

@@ -1,4 +1,5 @@
-//! What is true of a cluster, as the harness saw it: what was committed, who led when. The nodes know nothing of it.
+//! The ground truth of a cluster, as the harness observes it from outside the nodes: what was committed, and
+//! which node led in each epoch. The cluster-wide oracles check the nodes against it.
 
 use crate::shared::check::dump::LogDump;
 use crate::shared::check::log;
@@ -23,49 +24,56 @@ use highwater_core::tier::PointerKind;
 use highwater_protocol::Uuid;
 use std::sync::Arc;
 
-/// The internal topic that is compacted: batches of one log may be gone that another one still has.
+/// The group coordinators' topic. It is compacted, so one replica may lack batches that another still has.
 const COMPACTED: &str = "__consumer_offsets";
 
-/// Nobody's id: in this epoch nobody may lead.
+/// A placeholder node id for an epoch in which no node may lead.
 const NOBODY: i32 = -1;
 
-/// After so many records, the metadata are compared with their snapshot.
+/// The number of metadata records between two checks that the metadata image equals its snapshot.
 const RECORDS_BETWEEN_SNAPSHOTS: i64 = 25;
 
-/// The ledger of a run.
+/// The harness's own record of a cluster's committed offsets, leaders and metadata, against which the oracles
+/// check the nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
-    /// The largest high watermark that any leader ever had.
+    /// For each partition, the largest high watermark that any leader has had.
     committed: SortedMap<PartitionKey, i64>,
-    /// Who led in each epoch.
+    /// The node that led each partition in each leader epoch.
     leaders: SortedMap<(PartitionKey, i32), i32>,
-    /// The newest epoch of each broker, and where in the metadata log it was seen.
+    /// For each broker, the metadata offset at which its newest broker epoch was observed, and that epoch.
     broker_epochs: SortedMap<BrokerId, (Offset, i64)>,
-    /// The image of each node at the last look. An image never changes, so it is judged once.
+    /// Each node's metadata image at the previous poll. An image is immutable, so it is checked only once.
     judged: SortedMap<i32, Arc<MetadataImage>>,
     topics: KnownTopics,
     quorum: QuorumLedger,
-    /// The leader epoch of the newest claim to each share partition, by the epoch of its coordinator.
+    /// The newest leader epoch persisted for each share partition, keyed by the share partition and its
+    /// coordinator's epoch.
     claims: SortedMap<(ShareKey, Option<LeaderEpoch>), LeaderEpoch>,
-    /// Where the metadata log ended when each process began. It does not know how much of that is flushed.
+    /// The end offset of the metadata log when each incarnation started, keyed by incarnation id. A new process
+    /// does not know how much of that log is flushed.
     inherited: SortedMap<[u8; 8], i64>,
-    /// Where the log of each coordinator ended when it was last compared with a reload, by leader epoch.
+    /// The end offset of each coordinator's log when its state was last compared with a reload, keyed by
+    /// partition and leader epoch.
     audited: SortedMap<(PartitionKey, i32), i64>,
-    /// The newest metadata that any node had applied so far. Those who had may be down, and those who run behind.
+    /// The newest metadata image that any node has applied so far. The nodes that applied it may be down, and
+    /// the running nodes may lag.
     newest: Option<Arc<MetadataImage>>,
-    /// The metadata that were last compared with their snapshot.
+    /// The metadata image that was last compared with its snapshot.
     snapshotted: Arc<MetadataImage>,
-    /// Whose process ran when it last looked, by node.
+    /// The incarnation id of each node at the previous poll.
     incarnations: SortedMap<i32, [u8; 8]>,
-    /// The logs that were damaged when it last looked, and those that have not been in sync since they were.
+    /// The logs that were corrupted at the previous poll, and those that have not rejoined the ISR since their
+    /// corruption.
     damaged: SortedSet<(i32, PartitionKey)>,
 }
 
-/// One partition: its name, and its replicas on nodes that run and whose disk still takes what they write.
+/// One poll's observation of a partition: its topic name, and its replicas on running nodes whose disk is not
+/// frozen.
 struct Seen {
     topic: Arc<str>,
     views: Vec<ReplicaView>,
-    /// Replicas may be elected that lack records.
+    /// Whether the partition is allowed to lose committed records, for example through an unclean election.
     is_expendable: bool,
 }
 
@@ -73,19 +81,19 @@ fn key(partition: &Partition) -> PartitionKey {
     (Uuid(partition.id().topic_id.0), partition.id().partition.0)
 }
 
-/// The machines whose node runs and whose disk takes what it writes.
+/// Returns the machines whose node is running and whose disk is not frozen, each with its node.
 fn sound(machines: &[Machine]) -> impl Iterator<Item = (&Machine, &Arc<Node>)> {
     let running = machines.iter().filter(|machine| !machine.disk().is_frozen());
     running.filter_map(|machine| Some((machine, machine.node()?)))
 }
 
-/// The newest metadata that any node has applied.
+/// Returns the newest metadata image among the running nodes.
 pub(crate) fn newest_image(machines: &[Machine]) -> Option<Arc<MetadataImage>> {
     sound(machines).map(|(_, node)| node.image()).max_by_key(|image| image.offset())
 }
 
-/// Whether the broker's registration is that of the process that runs, and it may lead. One that has died counts as active
-/// in the metadata until its session ends; it does not here.
+/// Whether the machine's current incarnation is registered and active, so that it may lead. A crashed broker
+/// stays active in the metadata until its session expires, but does not count as active here.
 pub(crate) fn is_active(machine: &Machine, image: &MetadataImage) -> bool {
     machine.node().is_some()
         && image.broker(BrokerId(machine.id())).is_some_and(|registration| {
@@ -94,7 +102,8 @@ pub(crate) fn is_active(machine: &Machine, image: &MetadataImage) -> bool {
         })
 }
 
-/// Whether every partition that counts on a node has another replica in sync whose present process is active.
+/// Whether every partition with `node` in its ISR or ELR has another in-sync replica whose current incarnation
+/// is active.
 pub(crate) fn has_others(machines: &[Machine], image: &MetadataImage, node: i32) -> bool {
     let is_running = |broker: &BrokerId| machines.iter().any(|m| m.id() == broker.0 && is_active(m, image));
     let is_other = |broker: &BrokerId| broker.0 != node && is_running(broker);
@@ -106,11 +115,11 @@ pub(crate) fn has_others(machines: &[Machine], image: &MetadataImage, node: i32)
 }
 
 impl Truth {
-    /// Looks at all replicas side by side, without their records (O5, O7 to O10, O12 to O14, O25, O37 to O39). Cheap enough for
-    /// every few milliseconds of a run.
+    /// Checks the state of all replicas against each other, without reading their records (O5, O7 to O10, O12
+    /// to O14, O25, O37 to O39). Cheap enough to run every few simulated milliseconds.
     pub(crate) fn look(&mut self, world: &World, machines: &[Machine], min_isr: usize) {
         let seen = see(world, machines);
-        // What was committed there may be lost.
+        // Forget the committed offsets of partitions that are allowed to lose records.
         self.committed.retain(|key, _| seen.get(key).is_none_or(|seen| !seen.is_expendable));
         for (key, Seen { topic, views, is_expendable }) in &seen {
             let mut history = world.history();
@@ -154,12 +163,12 @@ impl Truth {
         look_at_acks(world, machines, &seen, &before, &damaged, min_isr);
     }
 
-    /// The newest metadata that any node had applied so far.
+    /// Returns the newest metadata image that any node has applied so far.
     pub(crate) fn newest(&self) -> Option<&MetadataImage> {
         self.newest.as_deref()
     }
 
-    /// A topic will be deleted, and come back under its id.
+    /// Notifies the oracles that a topic will be deleted and then restored under the same id.
     pub(crate) fn expect_restore(&mut self, topic: Uuid) {
         self.topics.restored.insert(TopicId(topic.0));
     }
@@ -189,7 +198,7 @@ impl Truth {
         }
     }
 
-    /// O39, without what lies in the logs.
+    /// O39: checks the metadata quorum's state, without reading the contents of its logs.
     fn look_at_quorum(&mut self, world: &World, machines: &[Machine]) {
         let view = |(machine, node): (&Machine, &Arc<Node>)| {
             let view = QuorumView::of(node)?;
@@ -204,13 +213,15 @@ impl Truth {
         }
     }
 
-    /// The newest epoch of the quorum that anybody leads or votes in: where votes were split nobody led.
+    /// Returns the newest quorum epoch in which any node has led or voted. An epoch with split votes has no
+    /// leader but still counts.
     pub(crate) fn quorum_epoch(&self, machines: &[Machine]) -> i32 {
         let heard_of = sound(machines).filter_map(|(_, node)| node.controller().epoch());
         heard_of.map(|epoch| epoch.0).fold(self.quorum.newest_epoch(), i32::max)
     }
 
-    /// Who leads the partitions of the coordinators, and whether those who acknowledged commits did (O8, O25).
+    /// Records the leaders of the group coordinators' partitions (O8) and audits their state (O24). Checks that
+    /// each acknowledged commit came from the current coordinator (O25).
     fn look_at_coordinators(&mut self, world: &World, machines: &[Machine]) {
         let mut history = world.history();
         let mut keys = SortedMap::new();
@@ -236,7 +247,7 @@ impl Truth {
             let of_key = self.leaders.range((*key, 0)..=(*key, i32::MAX));
             let mut leaders: SortedMap<i32, i32> =
                 of_key.map(|((_, epoch), leader)| (*epoch, *leader)).collect();
-            // Who was elected and gone before anybody looked is known from the metadata only.
+            // A leader that was elected and replaced between two polls is known only from the metadata.
             if let Some(state) = self.newest.as_deref().and_then(|image| state_of(image, *key)) {
                 let elected = state.leader.map_or(NOBODY, |leader| leader.0);
                 leaders.entry(state.leader_epoch.0).or_insert(elected);
@@ -245,7 +256,7 @@ impl Truth {
         }
     }
 
-    /// O24 for the coordinators of transactions and share groups, whenever their logs have changed.
+    /// O24: audits the state of the transaction and share coordinators whenever their logs have changed.
     fn audit_other_coordinators(
         &mut self,
         world: &World,
@@ -268,7 +279,7 @@ impl Truth {
         }
     }
 
-    /// O8: the state of a share partition never goes back to an earlier leader (SH-03).
+    /// O8: checks that the persisted leader epoch of a share partition never decreases (SH-03).
     fn look_at_claims(&mut self, world: &World, machines: &[Machine]) {
         let Some(topic) = self.newest.as_ref().and_then(|image| image.topic(SHARE_STATE_TOPIC)) else {
             return;
@@ -279,7 +290,7 @@ impl Truth {
         for partition in
             sound(machines).flat_map(|(_, node)| ids().filter_map(|id| node.partition_table().get(id)))
         {
-            // A broken cell is complained of elsewhere.
+            // Another check reports a broken cell.
             let _ = partition.inspect_coordinators(|coordinators, _| {
                 let Some(shard) =
                     coordinators.get::<ShareStateCoordinator>().filter(|shard| shard.is_settled())
@@ -321,7 +332,8 @@ impl Truth {
                 history.judge("O10", verdict);
             }
             let Some(committed) = self.committed.get(key) else { continue };
-            // A restored partition begins with empty replicas in sync. Whichever leads takes these records from the store first.
+            // A restored partition starts with empty in-sync replicas. The replica that becomes leader first
+            // downloads these records from the store.
             let pointer = image.pointer(id_of(*key)).filter(|pointer| pointer.kind != PointerKind::Saved);
             if image.restored_generation() > 0 && pointer.is_some_and(|pointer| *committed <= pointer.end.0) {
                 continue;
@@ -336,15 +348,15 @@ impl Truth {
         }
     }
 
-    /// Compares the records of all replicas, and holds the leaders against what clients were told (O1, O2, O3, O4, O6,
-    /// O11, O13, O15, O16, O17, O24, O39, O45, O46).
+    /// Compares the records of all replicas, and checks the leaders' logs against the responses that clients
+    /// received (O1, O2, O3, O4, O6, O11, O13, O15, O16, O17, O24, O39, O45, O46).
     pub(crate) fn compare(&self, world: &World, machines: &[Machine]) {
         let mut dumps: SortedMap<PartitionKey, Vec<(ReplicaView, LogDump)>> = SortedMap::new();
         let mut metadata_logs: Vec<(ReplicaView, LogDump)> = Vec::new();
         for (machine, node) in sound(machines) {
             let logs = machine::check_node(world, node, machine.logs());
             if machine.has_failed_log() && !machine.disk().excuses_failed_logs() {
-                let what = format_args!("a log of node {} has failed, and its disk has not", machine.id());
+                let what = format_args!("a log of node {} has failed, although its disk has not", machine.id());
                 world.history().complain("O45", what);
             }
             self.compare_changes_of_voters(world, node);
@@ -407,8 +419,8 @@ impl Truth {
         let is_over_budget = history.is_over_budget;
         for (at, (view, dump)) in replicas.iter().enumerate() {
             for (other, other_dump) in &replicas[..at] {
-                // Where replicas are elected that lack records, committed ones may be gone; equal names still
-                // mean equal batches.
+                // After an unclean election, committed records may be lost. Batches with the same offset and
+                // epoch must still be equal.
                 let seen = |view: &ReplicaView| match is_over_budget || known.is_expendable {
                     true => ReplicaView { high_watermark: 0, ..view.clone() },
                     false => view.clone(),
@@ -417,8 +429,8 @@ impl Truth {
                 history.judge("O6", replication::logs_match(&known.topic, one, other));
             }
         }
-        // Whoever was deposed and does not know it yet may hold what nobody else has; its successor's log is the one that
-        // counts, and while nobody has taken that leadership up, nobody's does.
+        // A deposed leader that does not know it yet may have records that no other replica has. Only the log
+        // of the newest epoch's leader counts, so check nothing until that leader has taken over.
         let epoch = self.newest.as_ref().and_then(|image| Some(state_of(image, key)?.leader_epoch.0));
         let leader = replicas.iter().find(|(view, _)| view.leads_in == epoch && epoch.is_some());
         if let Some((_, dump)) = leader
@@ -432,7 +444,8 @@ impl Truth {
     }
 }
 
-/// A replica's whole log. O74: once it has its border, it has the epochs and producers of all of it.
+/// Returns a replica's complete log, including its cold records. O74: once the replica has loaded its producer
+/// snapshot, its leader epochs and producer state must match the complete log.
 fn with_cold_records(world: &World, node: &Node, partition: &Partition, local: LogDump) -> LogDump {
     let Some(store) = world.store() else { return local };
     let image = node.image();
@@ -472,7 +485,8 @@ fn see(world: &World, machines: &[Machine]) -> SortedMap<PartitionKey, Seen> {
     seen
 }
 
-/// O48. The controller may have told a broker of more than any node has carried out, or than one that is gone had.
+/// O48: checks that no fenced broker holds a lease. Reports a violation only if all nodes are running and none
+/// has metadata beyond `image`, because the controller may have granted the lease based on newer records.
 fn look_at_leases(world: &World, machines: &[Machine], image: &MetadataImage) {
     let has_no_more =
         |node: &Arc<Node>| node.controller().inspect(|quorum, _| quorum.log_end()) <= Some(image.offset());
@@ -484,7 +498,7 @@ fn look_at_leases(world: &World, machines: &[Machine], image: &MetadataImage) {
     }
 }
 
-/// Notes who leads what clients write to.
+/// Records in the history the current leader of each partition that clients write to.
 fn note_leaders(world: &World, machines: &[Machine], image: &MetadataImage) {
     let mut history = world.history();
     let reign = |key: &PartitionKey| {
@@ -496,13 +510,13 @@ fn note_leaders(world: &World, machines: &[Machine], image: &MetadataImage) {
     history.reigns = history.partitions.keys().filter_map(reign).collect();
 }
 
-/// `min.insync.replicas` of a topic, whose brokers have `default`.
+/// Returns a topic's `min.insync.replicas`, or the broker default `default` if the topic does not set it.
 fn min_isr_of(image: &MetadataImage, topic: TopicId, default: usize) -> usize {
     let set = image.config(&ConfigResource::Topic(topic)).get("min.insync.replicas");
-    set.map_or(default, |text| text.parse().expect("the controller has checked it"))
+    set.map_or(default, |text| text.parse().expect("the controller has validated the value"))
 }
 
-/// The controller's word about a partition.
+/// Returns a partition's state in the metadata, as the controller decided it.
 pub(crate) fn state_of(image: &MetadataImage, key: PartitionKey) -> Option<&PartitionState> {
     image.partition(id_of(key))
 }
@@ -511,11 +525,17 @@ pub(crate) const fn id_of(key: PartitionKey) -> TopicPartition {
     TopicPartition { topic_id: TopicId(key.0.0), partition: PartitionIndex(key.1) }
 }
 
-/// O14: when a record is acknowledged, enough replicas hold it, and durably so if that is the policy. A machine that is
-/// down or frozen may hold it: nobody can say. Nor of one whose present process the metadata do not know as active: its
-/// leader counts what the last one held, though a power cut may have taken that since. Nor of one whose process is not that
-/// of `before`: what the last one had synced and answered for, this one has yet to sync again. Nor of a log that was
-/// `damaged`: it may have been set aside with the record, and a leader that was paused still counts what it held.
+/// O14: checks that enough replicas have each newly acknowledged record, and have flushed it if acks are
+/// durable.
+///
+/// A replica is assumed to have the record whenever the harness cannot tell:
+/// - Its machine is down or its disk is frozen.
+/// - Its current incarnation is not active in the metadata. The leader still counts what the previous
+///   incarnation had, although a power loss may have discarded it.
+/// - Its incarnation differs from that in `previous_incarnations`. The new process has yet to sync again what
+///   the old one synced and acknowledged.
+/// - Its log is in `damaged`. The log may have been set aside with the record, while a paused leader still
+///   counts it.
 fn look_at_acks(
     world: &World,
     machines: &[Machine],
@@ -539,7 +559,7 @@ fn look_at_acks(
             let end = if world.is_durable { view.flushed } else { view.end };
             end > offset || !is_known(view.node) || damaged.contains(&(view.node, key))
         };
-        // A node that has just started has not opened what it holds.
+        // A node that has just started has not opened its partitions yet.
         let is_unseen = |id: &&BrokerId| views.iter().all(|view| view.node != id.0);
         let state = image.as_ref().and_then(|image| state_of(image, key));
         let unseen = state.map_or(0, |state| state.replicas.iter().filter(is_unseen).count());
@@ -548,7 +568,7 @@ fn look_at_acks(
             world.history().complain(
                 "O14",
                 format_args!(
-                    "{topic} {}: offset {offset} was acknowledged, and {holders} replicas hold it: {views:?}",
+                    "{topic} {}: offset {offset} was acknowledged, but only {holders} replicas have it: {views:?}",
                     key.1
                 ),
             );
