@@ -1,41 +1,45 @@
-//! Faults that make things look old: wall clocks that jump, and nodes that stay away for longer than tombstones are kept.
+//! Faults that make data appear to have expired: wall clock jumps, and node outages that last longer than the
+//! tombstone retention.
 //!
-//! Both simulators draw them from a stream of their own, so that a seed without them runs as it always did.
+//! Both drivers generate these faults from a separate random stream, so enabling them does not shift a seed's
+//! other random choices.
 
 use crate::shared::rng::Rng;
 
-/// Tells these draws from all others of a seed.
+/// XORed into the run's seed to give the ageing faults their own random stream.
 const DRAWS: u64 = 0x4147_4549_4e47_0000;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Errors of a clock: beyond the time for which producers are kept, beyond retention, and backwards. A node that is more than an
-/// hour behind rightly refuses the timestamps of producers.
+/// The wall clock skews to choose from: beyond the producer id expiration, beyond the log retention, and
+/// backwards. The backward skew is only half an hour, because a node that lags by more than an hour correctly
+/// rejects producers' timestamps.
 const ERRORS_MS: [i64; 4] = [25 * HOUR_MS, 8 * 24 * HOUR_MS, 4000 * 24 * HOUR_MS, -HOUR_MS / 2];
 
-/// Nodes look for silent producers this often, so that a wrong clock meets a check.
+/// The interval at which nodes check for expired producer ids. It is short so that a check is likely to run
+/// while a clock is skewed.
 pub(crate) const PRODUCER_CHECK_MS: u64 = 700;
 
-/// One fault, with its beginning and end.
+/// One ageing fault on one node, with its start and end in milliseconds of the run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Episode {
-    /// The node's id.
+    /// The id of the affected node.
     pub(crate) node: usize,
     pub(crate) from_ms: u64,
     pub(crate) until_ms: u64,
     pub(crate) kind: Ageing,
 }
 
-/// What happens to the node.
+/// The kind of fault that a node suffers during an `AgeingEpisode`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Ageing {
-    /// Its wall clock is ahead by so much.
+    /// The node's wall clock is ahead by `ahead_ms` milliseconds, or lags if the value is negative.
     WrongClock { ahead_ms: i64 },
-    /// It is killed, and nobody starts it.
+    /// The node is killed, and is not restarted until the episode ends.
     Absence,
 }
 
-/// The episodes of a seed that begin within these milliseconds of the run.
+/// Generates the seed's ageing episodes. All of them start in `first_ms..end_ms`, in milliseconds of the run.
 pub(crate) fn draw(seed: u64, nodes: usize, (first_ms, end_ms): (u64, u64)) -> Vec<Episode> {
     let mut rng = Rng::new(seed ^ DRAWS);
     let mut episodes = Vec::new();

@@ -1,7 +1,8 @@
-//! Counts the forms in which simulated clients send requests: versions, fields with a value of their own, optional fields
-//! that are left out, lists of several.
+//! Measures how much of the Kafka protocol the simulated clients exercise. Counts request versions, fields with
+//! non-trivial values, omitted optional fields, and arrays with several elements.
 //!
-//! It reads the frames on the wire by the protocol's declarations, so a new request or field needs no line here.
+//! The counter decodes request frames by the protocol's schemas, so a new request or field needs no change
+//! here.
 
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
@@ -10,40 +11,42 @@ use highwater_protocol::messages::{MirrorRequest, RestoreRequest, SchemaRegistry
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, DecodeError, Length, Reader, RequestHeader};
 
-/// What was sent, by API.
+/// Counts of the request versions and field values that clients sent, by API key.
 #[derive(Clone, Debug, Default)]
 pub struct Census(SortedMap<i16, Sent>);
 
+/// Counts of the request versions and field values that clients sent for one API.
 #[derive(Clone, Debug, Default)]
 struct Sent {
     versions: SortedMap<i16, u64>,
     body: Values,
 }
 
-/// The values of one field.
+/// Counts of the kinds of value that clients sent in one request field.
 #[derive(Clone, Debug, Default)]
 struct Values {
-    /// How often it was neither null, empty, 0 nor -1.
+    /// How often the field's value was none of null, empty, 0 and -1.
     own: u64,
-    /// How often a list had more than one element.
+    /// How often the field was an array with more than one element.
     several: u64,
-    /// How often it was null, or a tagged field that the request left out.
+    /// How often the field was null, or was a tagged field that the request omitted.
     left_out: u64,
-    /// Those of a struct, or of a list's structs, in their order.
+    /// The counts of the nested fields, in schema order, if this field is a struct or an array of structs.
     fields: Vec<Values>,
 }
 
 impl Census {
-    /// Counts whole request frames, each with its length first.
+    /// Counts the requests in `frames`, a sequence of complete, length-prefixed request frames.
     ///
     /// # Errors
-    /// If the bytes are something else.
+    /// Fails if `frames` does not decode as such a sequence.
     pub fn count(&mut self, frames: &Bytes) -> Result<(), DecodeError> {
         let mut frames = Reader::new(frames);
         while frames.remaining() > 0 {
             let length = frames.length(Length::Int)?.unwrap_or(0);
             let frame = frames.take_shared(length)?;
-            // Our own requests are not among Kafka's APIs. They have one version, and no optional field.
+            // Skip Highwater's own requests, which are not Kafka APIs. They have one version and no optional
+            // fields.
             let own_keys = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
             if own_keys.iter().any(|key| frame.starts_with(&key.to_be_bytes())) {
                 continue;
@@ -51,7 +54,7 @@ impl Census {
             let mut r = Reader::new(&frame);
             let RequestHeader { key, version, .. } =
                 RequestHeader::decode(&mut r).map_err(|_| DecodeError::UnsupportedVersion)?;
-            let api = Api::of(key).expect("a header names an API that is served");
+            let api = Api::of(key).expect("a decoded header names a supported API");
             let sent = self.0.entry(key.code()).or_default();
             *sent.versions.entry(version).or_default() += 1;
             sent.body.read(
@@ -63,7 +66,7 @@ impl Census {
         Ok(())
     }
 
-    /// Adds the counts of another run.
+    /// Adds the counts of another run to these counts.
     pub fn add(&mut self, other: &Self) {
         for (key, more) in &other.0 {
             let sent = self.0.entry(*key).or_default();
@@ -74,8 +77,13 @@ impl Census {
         }
     }
 
-    /// What the broker serves and nobody sent: `all` of an API, a version as `v3`, a field by its path, `path[2]` for a list that
-    /// never had two elements, or `no path` for an optional field that was never left out.
+    /// Lists, by API, the request variants that the broker supports but no client sent:
+    ///
+    /// - `all`: the API was never used.
+    /// - `v3`: this version was never used.
+    /// - `path`: the field never had a non-trivial value.
+    /// - `path[2]`: the array never had more than one element.
+    /// - `no path`: the optional field was never omitted.
     pub fn unsent(&self) -> Vec<(ApiKey, Vec<String>)> {
         let of_api = |api: &Api| {
             let Some(sent) = self.0.get(&api.key.code()) else { return (api.key, vec!["all".to_owned()]) };
@@ -138,7 +146,7 @@ impl Values {
             if is_there && (!has_marker || r.i8()? >= 0) {
                 values.read(r, field.ty, format)?;
             } else if is_there || tag(field).is_some() {
-                // A tagged field counts as left out until its tag is found.
+                // A tagged field counts as omitted until its tag is decoded below.
                 values.left_out += 1;
             }
         }

@@ -1,4 +1,4 @@
-//! A [`MetaStore`] in memory that forgets at a crash what was not flushed.
+//! An in-memory [`MetaStore`] for simulated nodes, which loses unflushed writes in a crash.
 
 use bytes::Bytes;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
@@ -6,12 +6,13 @@ use highwater_broker::upkeep::checkpoints::TIME_KEY;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 
-/// The simulated store. Outlives the node it belongs to, as a disk does.
+/// A simulated node's `MetaStore`. Like a disk, the store survives restarts of the node.
 #[derive(Debug, Default)]
 pub struct SimMetaStore {
     state: Mutex<State>,
 }
 
+/// The store's key-value pairs: as reads see them, and as of the last flush.
 #[derive(Debug, Default)]
 struct State {
     current: SortedMap<Vec<u8>, Vec<u8>>,
@@ -19,18 +20,18 @@ struct State {
 }
 
 impl SimMetaStore {
-    /// The power goes: everything since the last flush is forgotten.
+    /// Simulates a power loss: discards all writes since the last flush.
     pub fn crash(&self) {
         let mut state = self.state();
         state.current = state.flushed.clone();
     }
 
-    /// The store is lost as a whole, as after a sled that does not open.
+    /// Discards the entire contents, as happens when the real sled database fails to open.
     pub fn wipe(&self) {
         *self.state() = State::default();
     }
 
-    /// Whether it holds the time at which its node last ran.
+    /// Whether the store contains the time at which its node last ran.
     pub fn knows_time(&self) -> bool {
         self.state().current.contains_key(TIME_KEY)
     }

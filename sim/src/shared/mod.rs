@@ -1,4 +1,5 @@
-//! What both simulators use: scenario files, the simulated disk and object store, and the oracles in `check`.
+//! Code that both simulation drivers share: scenario files, the simulated disk and object store, workload
+//! clients, and the oracles in `check`.
 
 pub(crate) mod ageing;
 pub mod census;

@@ -1,49 +1,50 @@
-//! The one source of randomness of a run: every draw follows from its seed. Checkers never draw.
+//! The seeded random number generator that determines all random choices of a run. Oracles never use it.
 
 use highwater_core::random::SplitMix64;
 
-/// The draws of a run.
+/// A deterministic random number generator for a simulation run.
 #[derive(Clone, Debug)]
 pub struct Rng(SplitMix64);
 
 impl Rng {
-    /// A generator for a seed.
+    /// Creates a generator from a seed.
     pub const fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
 
-    /// A generator of its own for one part of the run, so that parts do not shift each other's draws.
+    /// Derives an independent generator for one part of the run, so that the parts do not shift each other's
+    /// random sequences.
     #[must_use]
     pub fn fork(&mut self) -> Self {
         Self::new(self.next_u64())
     }
 
-    /// The next 64 bits.
+    /// Returns 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
-    /// A number below `n`, which is above 0.
+    /// Returns a random number in `0..n`. `n` must be positive.
     pub fn below(&mut self, n: u64) -> u64 {
         self.next_u64() % n
     }
 
-    /// A number of a range.
+    /// Returns a random number in `from..=to`.
     pub fn within(&mut self, from: u64, to: u64) -> u64 {
         from + self.below(to - from + 1)
     }
 
-    /// True in so many of a thousand cases.
+    /// Returns `true` with a probability of `permille` / 1000.
     pub fn happens(&mut self, permille: u32) -> bool {
         self.below(1000) < u64::from(permille)
     }
 
-    /// One of several.
+    /// Returns a random element of `items`, which must not be empty.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         &of[self.below(of.len() as u64) as usize]
     }
 
-    /// Thirty-two bytes.
+    /// Returns 32 random bytes.
     pub fn bytes32(&mut self) -> [u8; 32] {
         let mut bytes = [0; 32];
         for part in bytes.chunks_mut(8) {

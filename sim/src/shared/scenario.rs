@@ -1,7 +1,7 @@
-//! Scenarios: what a run is a function of, as data. See `scenarios/README.md` for the fields.
+//! Scenarios: the TOML files that fully determine a simulation run. `scenarios/README.md` describes the fields.
 //!
-//! Both tiers read these files: the one on madsim, which runs whole nodes, and the direct driver, which runs the
-//! machines alone. A file says which of the two it is for.
+//! Both drivers read these files: the full-node driver, which runs on madsim, and the direct driver, which runs
+//! only the state machines. A file's `tier` key selects the driver.
 
 use crate::direct::{NetworkFaults, PlannedFault, Profile};
 use crate::shared::tier::StoreFaults;
@@ -9,139 +9,154 @@ use highwater_core::guard::Guard;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// Which simulator runs a scenario.
+/// The simulator that runs a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Simulator {
-    /// A whole node on madsim, alone: `cargo sim`.
+    /// A single full node on madsim, run with `cargo sim`.
     Madsim,
-    /// Several whole nodes on madsim: `cargo sim`.
+    /// A cluster of full nodes on madsim, run with `cargo sim`.
     Cluster,
-    /// The core machines alone: `highwater sim run`.
+    /// The direct driver, which runs only the core state machines: `highwater sim run`.
     Direct,
-    /// Two clusters of whole nodes, of which one mirrors the other: `cargo sim`. The seed draws all of the run.
+    /// Two clusters of full nodes, one of which mirrors the other, run with `cargo sim`. The seed determines
+    /// the entire run.
     Mirror,
 }
 
-/// What an operator does to the shape of a cluster while it runs.
+/// A kind of change that the simulated operator makes to a running cluster's replicas, leaders or voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reshape {
-    /// Partitions move to other nodes.
+    /// Reassigns partitions to other nodes.
     Replicas,
-    /// Preferred leaders are elected.
+    /// Triggers preferred leader elections.
     Leaders,
-    /// Replicas are elected that may lack records, of a topic that nobody needs.
+    /// Triggers unclean leader elections, on an expendable topic that may lose records.
     Unclean,
-    /// Voters are removed and added again.
+    /// Removes voters from the metadata quorum and adds them again.
     Voters,
-    /// Whoever lost its disk is made a voter again.
+    /// Makes a node that lost its disk a voter of the metadata quorum again.
     LostVoters,
 }
 
-/// A scenario, as its file says it.
+/// The configuration of a simulation run, as read from a scenario file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Scenario {
-    /// What it shows, for people.
+    /// A human-readable description of what the scenario demonstrates.
     pub about: String,
-    /// Where it runs.
+    /// The simulators that run this scenario.
     pub tier: Vec<Simulator>,
-    /// Decides everything that is drawn.
+    /// The seed for all random choices of the run.
     pub seed: u64,
-    /// Nothing but the seed counts: a cluster of whole nodes as a sweep draws it.
+    /// Whether the cluster of full nodes is generated from the seed, as in a seed sweep. The run then ignores
+    /// the scenario's cluster size, duration, workload and faults.
     pub drawn: bool,
-    /// Whether nodes come back at other addresses now and then, and topics are made to which nobody writes. Whole nodes only.
+    /// Whether nodes sometimes restart at new addresses, and idle topics are created. Full nodes only.
     pub roams: bool,
-    /// Whether a share group works on the first topic. Drawn runs only.
+    /// Whether a share group consumes the first topic. Only valid together with `is_generated`.
     pub shares: bool,
-    /// Whether clients write to a compacted topic. Drawn runs only.
+    /// Whether clients write to a compacted topic. Only valid together with `is_generated`.
     pub keeps: bool,
-    /// Whether logs are damaged now and then. Drawn runs only.
+    /// Whether logs are occasionally corrupted on disk. Only valid together with `is_generated`.
     pub damages: bool,
     /// Whether clients use transactions. Clusters only.
     pub transacts: bool,
-    /// Whether whole nodes have users and ACLs.
+    /// Whether full nodes authenticate users and enforce ACLs.
     pub has_acls: bool,
-    /// Whether members of consumer, streams and share groups come and go, and groups change their type.
+    /// Whether members join and leave consumer, streams and share groups, and groups change their type.
     pub migrates: bool,
-    /// Whether most seeds have clients of the schema registry. Clusters only.
+    /// Whether most seeds include schema registry clients. Clusters only.
     pub has_schemas: bool,
-    /// Whether the settings of nodes are drawn, some transactions are slow, and producers and consumers may die for good. The direct driver only.
+    /// Whether node settings are randomised, some transactions are slow, and producers and consumers may die
+    /// permanently. Direct driver only.
     pub varies: bool,
-    /// Whether wall clocks jump and nodes stay away for long, beside the faults of the profile. Clusters only.
+    /// Whether wall clocks jump and nodes stay offline for long periods, in addition to the profile's faults.
+    /// Clusters only.
     pub ages: bool,
-    /// Whether a client sends the requests of tools. Whole nodes only.
+    /// Whether a client sends the requests that admin tools send. Full nodes only.
     pub has_tools: bool,
-    /// Whether the features share a topic, and an operator changes all topics and restarts their leaders. Whole nodes only.
+    /// Whether several features use one topic together, while an operator alters all topics and restarts their
+    /// leaders. Full nodes only.
     pub mixes: bool,
-    /// Whether producers and consumers die or stall, and deadlines are audited. Whole nodes only.
+    /// Whether producers and consumers die or stall, and the run audits the brokers' deadlines at its end. Full
+    /// nodes only.
     pub has_stragglers: bool,
-    /// Whether the run may end with a fault beyond the budget. Whole nodes only.
+    /// Whether the run may end with a disaster: a fault that exceeds what the cluster is designed to tolerate.
+    /// Full nodes only.
     pub has_disasters: bool,
-    /// Whether about half of the seeds have an object store, with its faults. Clusters only.
+    /// Whether about half of the seeds use an object store and inject faults into it. Clusters only.
     pub has_store: bool,
-    /// Whether disks are short of room now and then, in runs with an object store. Clusters only.
+    /// Whether disks sometimes run low on free space, in runs with an object store. Clusters only.
     pub has_low_disks: bool,
-    /// Whether the sizes of steps and answers are drawn, so small that a run crosses them. Whole nodes only.
+    /// Whether the size limits of work steps and responses are randomised (`SMALL_STEPS`), with values small
+    /// enough for a run to reach. Full nodes only.
     pub has_small_steps: bool,
-    /// Whether clients repeat changes, give one name to many things, and lose rights that they use. Whole nodes only.
+    /// Whether clients repeat changes, reuse one name for many resources, and lose permissions while they use
+    /// them. Full nodes only.
     pub has_edge_cases: bool,
-    /// Whether the cluster mirrors a topic of a model of a source, and then promotes it. The direct driver only.
+    /// Whether the cluster mirrors a topic from a modelled source cluster and then promotes the topic. Direct
+    /// driver only.
     pub has_mirror: bool,
-    /// The guard that is to be taken out, which `expect` then notices.
+    /// The name of the guard to disable, if any. One of the oracles in `expect` must then report a violation.
     pub removed: Option<String>,
-    /// The oracles of which one must complain once the guard is removed.
+    /// The codes of the oracles, one of which must report a violation when the scenario's guard is disabled.
     pub expect: Vec<String>,
-    /// Whether acks=all waits for the disk; drawn if it is not said.
+    /// Whether acks=all waits for a sync to disk. If `None`, the seed decides.
     pub durable: Option<bool>,
-    /// How many nodes there are.
+    /// The number of nodes in the cluster.
     pub nodes: usize,
-    /// Partitions of the topic that producers write to. Of whole nodes only where a workload is said.
+    /// The partition count of the topic that producers write to. Full nodes use this value only if `workload`
+    /// is set.
     pub partitions: i32,
-    /// Copies of each partition.
+    /// The number of replicas of each partition.
     pub replication_factor: i16,
     /// `min.insync.replicas`
     pub min_isr: usize,
-    /// Simulated time with faults.
+    /// The duration of the phase in which faults are injected, in simulated seconds.
     pub seconds: u64,
-    /// What clients do. If it is not said: the usual, which of whole nodes is another than of the machines alone.
+    /// The clients of the run. `None` selects the driver's default workload, which differs between the two
+    /// drivers.
     pub workload: Option<Workload>,
-    /// What an operator does to the cluster's shape meanwhile. Clusters only.
+    /// The kinds of reconfiguration that the simulated operator performs during the run. Clusters only.
     pub reshape: Vec<Reshape>,
-    /// How the network behaves all the time; drawn if it is not said.
+    /// The network's fault rates, which apply throughout the run. If `None`, the seed decides.
     pub network: Option<NetworkFaults>,
-    /// How requests to the object store fail. If it is said, every seed has a store. The direct driver only.
+    /// The fault rates of requests to the object store. If set, every seed uses a store. Direct driver only.
     pub store: Option<StoreFaults>,
-    /// What kinds of faults are drawn.
+    /// Selects the kinds of faults that the run generates.
     pub profile: Profile,
-    /// The faults themselves; drawn from the profile if it is not said.
+    /// An explicit schedule of faults. If `None`, the faults are generated from `profile`.
     pub faults: Option<Vec<PlannedFault>>,
 }
 
-/// What clients do.
+/// The numbers and request rates of a scenario's simulated clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Workload {
-    /// Idempotent producers with acks=all.
+    /// The number of idempotent producers, which use acks=all.
     pub idempotent_producers: usize,
-    /// Producers with acks=all and without an id.
+    /// The number of non-idempotent producers, which use acks=all.
     pub plain_producers: usize,
-    /// How often each producer begins a batch, in microseconds.
+    /// The interval at which each producer starts a new batch, in microseconds.
     pub pace_us: u64,
-    /// Consumers that read everything.
+    /// The number of standalone consumers that read all records.
     pub consumers: usize,
-    /// Consumer groups.
+    /// The number of consumer groups.
     pub groups: usize,
-    /// Members of each.
+    /// The number of members in each consumer group.
     pub members: usize,
-    /// Members of a share group. The direct driver only: whole nodes have such a group unless a scenario tells what clients do.
+    /// The number of share group members. Direct driver only: full nodes have a share group unless the scenario
+    /// specifies a workload.
     pub sharers: usize,
-    /// Of a thousand looks at its clock, so many make the operator do something.
+    /// The probability, in permille, that the simulated operator sends an admin request on each timer tick.
     pub churn_permille: u32,
-    /// Of a thousand, so many make it move a partition's leader away and back at once. The direct driver only.
+    /// The probability, in permille per timer tick, that the operator moves a partition's leadership away and
+    /// immediately back. Direct driver only.
     pub leader_moves_permille: u32,
-    /// Of a thousand, so many add a partition to the topic that producers write to. The direct driver only.
+    /// The probability, in permille per timer tick, that the operator adds a partition to the producers' topic.
+    /// Direct driver only.
     pub partitions_permille: u32,
 }
 
@@ -163,7 +178,7 @@ impl Default for Workload {
 }
 
 impl Default for Scenario {
-    /// The mixed workload with all kinds of faults.
+    /// Returns a scenario with the default workload and all kinds of faults.
     fn default() -> Self {
         Self {
             about: String::new(),
@@ -207,13 +222,13 @@ impl Default for Scenario {
     }
 }
 
-/// Why a file is no scenario.
+/// The error for a scenario that cannot be read, is invalid, or cannot run in this build.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ScenarioError(String);
 
 impl ScenarioError {
-    /// A guard is to be removed by a build that has no switches.
+    /// Creates the error for a scenario that disables `guard` in a build in which guards cannot be disabled.
     #[cfg(not(sim))]
     pub(crate) fn no_switches(guard: &str) -> Self {
         Self(format!(
@@ -224,7 +239,8 @@ impl ScenarioError {
 }
 
 impl Scenario {
-    /// The mixed workload of the direct driver.
+    /// Returns the direct driver's mixed scenario, which adds transactions, a share group, group membership
+    /// changes, leader moves and new partitions to the default.
     pub fn mixed() -> Self {
         let workload = Workload {
             sharers: 2,
@@ -241,7 +257,8 @@ impl Scenario {
         }
     }
 
-    /// What a sweep of the direct driver runs: the mixed workload, with schemas, an object store, drawn settings, clocks that jump and nodes that stay away.
+    /// Returns the scenario for a seed sweep of the direct driver: the mixed scenario plus schemas, an object
+    /// store, low disks, random settings, clock jumps and long node outages.
     pub fn swept() -> Self {
         Self {
             ages: true,
@@ -253,31 +270,31 @@ impl Scenario {
         }
     }
 
-    /// Reads a scenario's text.
+    /// Parses and validates a scenario in TOML.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
         let scenario: Self = toml::from_str(text).map_err(|error| ScenarioError(error.to_string()))?;
         scenario.check()?;
         Ok(scenario)
     }
 
-    /// Reads a scenario's file.
+    /// Reads, parses and validates a scenario file.
     pub fn read(path: &Path) -> Result<Self, ScenarioError> {
         let about = |why: &dyn std::fmt::Display| ScenarioError(format!("{}: {why}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| about(&error))?;
         Self::parse(&text).map_err(|error| about(&error))
     }
 
-    /// The scenario's text.
+    /// Serialises the scenario as TOML.
     pub fn to_text(&self) -> String {
-        toml::to_string(self).expect("a scenario has nothing that TOML cannot write")
+        toml::to_string(self).expect("every scenario serialises to TOML")
     }
 
-    /// What clients of the direct driver do.
+    /// Returns the workload for the direct driver: the scenario's own, or else the default.
     pub fn clients(&self) -> Workload {
         self.workload.clone().unwrap_or_default()
     }
 
-    /// The guard that is to be removed.
+    /// Returns the guard that the scenario disables, if any. Fails if no guard has the configured name.
     pub fn removed_guard(&self) -> Result<Option<Guard>, ScenarioError> {
         let Some(name) = &self.removed else { return Ok(None) };
         let found = Guard::ALL.iter().find(|guard| guard.name() == name);

@@ -1,9 +1,11 @@
-//! The settings with which a run of a few seconds and kilobytes meets what a real node meets in days and gigabytes.
+//! Scaled-down broker settings, with which a run of a few seconds and kilobytes reaches the limits that a real
+//! node reaches after days and gigabytes.
 
-/// The last epoch of a transactional producer. A run is too short to use up 32,767.
+/// The highest epoch of a transactional producer in simulations. A run is too short to exhaust the real maximum
+/// of 32,767.
 pub(crate) const TRANSACTION_EPOCH_MAX: i16 = 12;
 
-/// The settings of every whole node, unless a run draws its own.
+/// The scaled-down settings of every full node, unless the run chooses other values.
 #[cfg(madsim)]
 pub(crate) const SMALL_SCALE: [(&str, i64); 13] = [
     ("highwater.checkpoint.grown.bytes", 8 << 10),
@@ -21,7 +23,8 @@ pub(crate) const SMALL_SCALE: [(&str, i64); 13] = [
     ("log.flush.offset.checkpoint.interval.ms", 150),
 ];
 
-/// The sizes at which whole nodes cut their work into steps. A run draws one value of each, and the last is the default.
+/// Candidate values for the size limits at which full nodes split their work into steps. A run picks one value
+/// for each setting; the last value is the default.
 #[cfg(madsim)]
 pub(crate) const SMALL_STEPS: [(&str, &[&str]); 5] = [
     ("controller.quorum.fetch.max.bytes", &["500", "4000", "1048576"]),
@@ -31,7 +34,8 @@ pub(crate) const SMALL_STEPS: [(&str, &[&str]); 5] = [
     ("highwater.transaction.large.partitions.min", &["2", "2", "16"]),
 ];
 
-/// The settings of whole nodes that have an object store. A run draws one value of each.
+/// Candidate values for the settings of full nodes that use an object store. A run picks one value for each
+/// setting.
 #[cfg(madsim)]
 pub(crate) const SMALL_STORE: [(&str, &[&str]); 20] = [
     ("highwater.tiering.url", &["sim://bucket"]),

@@ -1,42 +1,47 @@
-//! What must be left of a compacted topic (O36): of each key its newest write, unless that was a tombstone.
+//! The oracle for compacted topics (O36): the log must retain the newest write of each key, unless that write
+//! is a tombstone.
 
 use bytes::Bytes;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// A record as a reader found it: key and value.
+/// The key and value of a record that a consumer read. A `None` value is a tombstone.
 pub type Found = (Bytes, Option<Bytes>);
 
-/// What was written to one partition, by key. Each key has one writer, which numbers all its writes.
+/// The history of writes to one compacted partition, by key. Each key has a single writer, which numbers its
+/// writes in increasing order.
 #[derive(Debug, Default)]
 pub struct KeptRecords {
     keys: SortedMap<Bytes, Writes>,
 }
 
+/// The history of writes to one key. A write is identified by the number that its writer gave it.
 #[derive(Debug, Default)]
 struct Writes {
-    /// Writes that delete the key, acknowledged or not.
+    /// The numbers of the writes that delete the key, whether acknowledged or not.
     tombstones: SortedSet<u64>,
-    /// Acknowledged writes, by offset.
+    /// The numbers of the key's acknowledged writes, by offset.
     acked: SortedMap<i64, u64>,
 }
 
 impl KeptRecords {
-    /// A tombstone is about to be sent.
+    /// Records that a client is about to send write `number` as a tombstone for `key`.
     pub fn sends_tombstone(&mut self, key: &Bytes, number: u64) {
         self.keys.entry(key.clone()).or_default().tombstones.insert(number);
     }
 
-    /// A write was acknowledged by all replicas.
+    /// Records that write `number` of `key` was acknowledged with acks=all at `offset`.
     pub fn acknowledged(&mut self, key: &Bytes, number: u64, offset: i64) {
         self.keys.entry(key.clone()).or_default().acked.insert(offset, number);
     }
 
-    /// A power cut took everything from `end` on, as the policy allows.
+    /// Discards the acknowledgements at offsets from `end` on, after a power loss that the durability policy
+    /// allows to lose those records.
     pub fn lose_from(&mut self, end: i64) {
         self.keys.values_mut().for_each(|writes| drop(writes.acked.split_off(&end)));
     }
 
-    /// Compares the whole partition, by offset, with what was written. `number` tells which write a value is of.
+    /// Checks the partition's complete contents, `records` by offset, against the history of writes. `number`
+    /// extracts the write's number from a record value.
     pub fn judge(
         &self,
         found: &SortedMap<i64, Found>,
@@ -45,7 +50,7 @@ impl KeptRecords {
         let mut newest: SortedMap<&Bytes, Option<u64>> = SortedMap::new();
         let mut last: SortedMap<&Bytes, u64> = SortedMap::new();
         for (offset, (key, value)) in found {
-            let written = value.as_ref().map(|value| number(value).ok_or("a value that nobody wrote"));
+            let written = value.as_ref().map(|value| number(value).ok_or("a value that no client wrote"));
             let written = written.transpose().map_err(|why| format!("offset {offset} has {why}"))?;
             if let Some(written) = written
                 && let Some(before) = last.insert(key, written)
@@ -60,24 +65,25 @@ impl KeptRecords {
         self.keys.iter().try_for_each(|(key, writes)| writes.judge(key, newest.get(key).copied().flatten()))
     }
 
-    /// How many writes were acknowledged.
+    /// Returns the number of acknowledged writes.
     pub fn acked(&self) -> usize {
         self.keys.values().map(|writes| writes.acked.len()).sum()
     }
 }
 
 impl Writes {
-    /// `newest` is the write whose value the key has, if it has one.
+    /// Checks that the key's last acknowledged write is retained, overwritten or deleted. `newest` is the
+    /// number of the write that supplies the key's current value, or `None` if the key has no value.
     fn judge(&self, key: &Bytes, newest: Option<u64>) -> Result<(), String> {
         let Some(acked) = self.acked.values().max() else { return Ok(()) };
         let is_kept = newest.is_some_and(|newest| newest >= *acked);
-        // A tombstone that was sent later may have been stored without an answer.
+        // A later tombstone may have been stored even though the client received no response.
         let is_deleted = newest.is_none() && self.tombstones.range(acked..).next().is_some();
         if is_kept || is_deleted {
             return Ok(());
         }
         let there = newest.map_or_else(|| "nothing".to_owned(), |newest| format!("write {newest}"));
-        Err(format!("key {key:?}: write {acked} was acknowledged, and {there} is left"))
+        Err(format!("key {key:?}: write {acked} was acknowledged, but the log contains {there}"))
     }
 }
 
@@ -103,9 +109,9 @@ mod tests {
         kept.acknowledged(&key, 1, 10);
         kept.acknowledged(&key, 3, 12);
         assert_eq!(judge(&kept, &[(10, Some(1)), (12, Some(3))]), Ok(()));
-        assert_eq!(judge(&kept, &[(12, Some(3)), (13, Some(4))]), Ok(()), "one without an answer is there");
+        assert_eq!(judge(&kept, &[(12, Some(3)), (13, Some(4))]), Ok(()), "a write without an answer may be stored");
         assert!(judge(&kept, &[(10, Some(1))]).unwrap_err().contains("write 3 was acknowledged"));
-        assert!(judge(&kept, &[]).is_err(), "nobody has deleted the key");
+        assert!(judge(&kept, &[]).is_err(), "no client deleted the key");
         assert!(judge(&kept, &[(9, Some(3)), (12, Some(1))]).unwrap_err().contains("follows"));
     }
 
@@ -115,11 +121,11 @@ mod tests {
         let key = Bytes::from_static(b"k");
         kept.acknowledged(&key, 1, 10);
         kept.sends_tombstone(&key, 2);
-        assert_eq!(judge(&kept, &[]), Ok(()), "it was stored, cleaned and removed");
+        assert_eq!(judge(&kept, &[]), Ok(()), "the tombstone was stored, compacted and removed");
         kept.acknowledged(&key, 2, 11);
         assert_eq!(judge(&kept, &[(11, None)]), Ok(()));
-        assert!(judge(&kept, &[(10, Some(1))]).is_err(), "the value is back");
+        assert!(judge(&kept, &[(10, Some(1))]).is_err(), "the deleted value reappeared");
         kept.lose_from(11);
-        assert_eq!(judge(&kept, &[(10, Some(1))]), Ok(()), "the tombstone was lost as it may be");
+        assert_eq!(judge(&kept, &[(10, Some(1))]), Ok(()), "losing the tombstone was allowed");
     }
 }

@@ -1,4 +1,4 @@
-//! Oracles over the group coordinator.
+//! Oracles for the group coordinator: log replay, committed offsets and partition assignments (O20 to O25).
 
 use crate::whole::history::{FreshCommit, GroupPosition, History, Register};
 use highwater_broker::partition::Partition;
@@ -8,13 +8,14 @@ use highwater_core::coordinator::hosted::records_of;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::DescribedGroup;
 
-/// O24: the durable state of the coordinators is what replaying their log gives. Nothing to say while one loads.
+/// O24: checks that the durable state of the partition's coordinators equals a replay of their log. Passes
+/// while a coordinator is still loading.
 pub fn state_is_the_logs_replay(partition: &Partition) -> Result<(), String> {
     let compared = partition.inspect_coordinators(|coordinators, log| {
         coordinators.audit()?;
         if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&records(log)?) }
     });
-    // A broken cell is complained of elsewhere.
+    // Another check reports a broken cell.
     compared.unwrap_or(Ok(()))
 }
 
@@ -23,14 +24,15 @@ fn records(log: &Log) -> Result<Vec<Logged>, String> {
     for located in log.batches_from(log.log_start()) {
         let from = located.map_err(|e| e.to_string())?.header.base_offset;
         let bytes = log.read_batch(from).map_err(|e| e.to_string())?;
-        let bytes = bytes.ok_or("a batch that was listed is gone")?;
+        let bytes = bytes.ok_or("a listed batch is missing")?;
         found.extend(records_of(&bytes.into(), from).map_err(|e| e.to_string())?.0);
     }
     Ok(found)
 }
 
-/// O20: a committed offset that is read is the last acknowledged one, or one whose outcome is unknown; never none
-/// after an acknowledged commit.
+/// O20: checks that the fetched committed offset `read` is the last acknowledged commit, or a commit with an
+/// unknown outcome. After an acknowledged commit, the fetch must return an offset. `at_request` and `now` are
+/// the commit history when the fetch was sent and when it completed.
 pub fn committed_offset_is_known(
     name: &str,
     at_request: &Register,
@@ -48,7 +50,8 @@ pub fn committed_offset_is_known(
     Err(format!("{name}: committed offset {read} is read after {:?} was acknowledged", at_request.acked))
 }
 
-/// O22: in one generation of a group, each partition has one owner.
+/// O22: records `member` as the owner of `partitions`, and checks that no partition has two owners in one
+/// generation of the group.
 pub fn one_owner_per_partition(
     history: &mut History,
     group: &str,
@@ -66,8 +69,9 @@ pub fn one_owner_per_partition(
     Ok(())
 }
 
-/// O21: a group's committed position is one that a member was delivered, and never behind one that was acknowledged
-/// before the request; there is one once a commit was acknowledged. A negative `read` stands for none.
+/// O21: checks that the fetched committed position `read` is not beyond the records delivered to the group's
+/// members, and not below a commit that was acknowledged before the fetch was sent. A negative `read` means no
+/// position, which is valid only before the first acknowledged commit.
 pub fn committed_was_delivered(
     name: &str,
     at_request: &GroupPosition,
@@ -79,14 +83,15 @@ pub fn committed_was_delivered(
     }
     if read > now.delivered {
         return Err(format!(
-            "{name}: position {read} is read, and nobody came further than {}",
+            "{name}: position {read} is read, but no member consumed beyond {}",
             now.delivered
         ));
     }
     Ok(())
 }
 
-/// O22: a commit of a generation that another one had followed when it was sent is not taken.
+/// O22: checks that an acknowledged commit was not from a stale generation. `newest_at_send` is the group's
+/// newest known generation when the commit was sent.
 pub fn commit_is_of_newest_generation(
     group: &str,
     generation: i32,
@@ -94,26 +99,27 @@ pub fn commit_is_of_newest_generation(
 ) -> Result<(), String> {
     match newest_then.filter(|newest| *newest > generation) {
         Some(newest) => Err(format!(
-            "{group}: a commit of generation {generation} was acknowledged, and generation {newest} had begun"
+            "{group}: a commit of generation {generation} was acknowledged, but generation {newest} had already started"
         )),
         None => Ok(()),
     }
 }
 
-/// O23: in a stable group each partition is assigned exactly once. Assignments are one byte for each partition.
+/// O23: checks that a stable group assigns each partition exactly once. The simulated members encode an
+/// assignment as one byte per partition.
 pub fn stable_group_has_all(group: &DescribedGroup, partitions: i32) -> Result<(), String> {
     let mut assigned: Vec<i32> =
         group.members.iter().flat_map(|m| m.member_assignment.iter().map(|p| i32::from(*p))).collect();
     assigned.sort_unstable();
     if assigned != (0..partitions).collect::<Vec<_>>() {
-        return Err(format!("{}: stable, and assigned is {assigned:?} of {partitions}", group.group_id));
+        return Err(format!("{}: the stable group assigns {assigned:?} of {partitions} partitions", group.group_id));
     }
     Ok(())
 }
 
-/// O25: who acknowledges a group's commit leads its coordinator's partition, in an epoch that is not older than one
-/// that had begun when the request left. `leaders` is who was seen to lead in each epoch; an epoch that passed unseen
-/// may have been anybody's.
+/// O25: checks that the broker that acknowledged a group's commit led the coordinator's partition, in the
+/// leader epoch that was current when the request was sent or in a later epoch. `leaders` maps each observed
+/// epoch to its leader; any broker may have led an unobserved epoch.
 pub fn commit_is_of_current_coordinator(
     commit: FreshCommit,
     leaders: &SortedMap<i32, i32>,
@@ -125,7 +131,7 @@ pub fn commit_is_of_current_coordinator(
         return Ok(());
     }
     Err(format!(
-        "broker {broker} acknowledged a commit for coordinator {partition} after epoch {epoch_then} had begun; \
+        "broker {broker} acknowledged a commit for coordinator {partition} after epoch {epoch_then} had started; \
          leaders are {leaders:?}"
     ))
 }
@@ -142,8 +148,8 @@ mod tests {
         assert!(judge(position(None, 0), position(None, 0), -1).is_ok());
         assert!(judge(position(Some(5), 5), position(Some(8), 9), 5).is_ok());
         assert!(judge(position(Some(5), 5), position(Some(8), 9), 9).is_ok());
-        assert!(judge(position(Some(5), 5), position(Some(5), 5), 4).is_err(), "back");
-        assert!(judge(position(Some(5), 5), position(Some(5), 5), -1).is_err(), "gone");
+        assert!(judge(position(Some(5), 5), position(Some(5), 5), 4).is_err(), "the position regressed");
+        assert!(judge(position(Some(5), 5), position(Some(5), 5), -1).is_err(), "the position disappeared");
         assert!(judge(position(Some(5), 5), position(Some(5), 5), 6).is_err(), "never delivered");
     }
 
@@ -167,8 +173,8 @@ mod tests {
             ..Default::default()
         };
         assert!(stable_group_has_all(&group(&[&[1], &[0]]), 2).is_ok());
-        assert!(stable_group_has_all(&group(&[&[1], &[]]), 2).is_err(), "nobody's");
-        assert!(stable_group_has_all(&group(&[&[1, 0], &[0]]), 2).is_err(), "two members'");
+        assert!(stable_group_has_all(&group(&[&[1], &[]]), 2).is_err(), "a partition has no owner");
+        assert!(stable_group_has_all(&group(&[&[1, 0], &[0]]), 2).is_err(), "a partition has two owners");
     }
 
     #[test]
@@ -178,8 +184,8 @@ mod tests {
             commit_is_of_current_coordinator(FreshCommit { partition: 0, broker, epoch_then }, &leaders)
         };
         assert!(judge(1, 3).is_ok());
-        assert!(judge(3, 4).is_ok(), "elected while the request was under way");
-        assert!(judge(1, 4).is_ok(), "who led in epoch 5 was not seen");
+        assert!(judge(3, 4).is_ok(), "elected while the request was in flight");
+        assert!(judge(1, 4).is_ok(), "the leader of epoch 5 was not observed");
         assert!(judge(2, 6).is_err());
         assert!(judge(1, 6).is_err());
     }

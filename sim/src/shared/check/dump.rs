@@ -1,8 +1,8 @@
-//! Logs as the oracles read them.
+//! Reads logs into decoded snapshots (`LogDump`) for the oracles to check.
 //!
-//! A run reads each log many times, and most of it stays the same. So a [`LogReader`] remembers the batches that it has decoded, and
-//! only compares their bytes with the segment file. A batch that is new, has moved or differs in any byte goes through the log's
-//! index, its checksum and the decoder.
+//! A run reads each log many times, and most of the log is unchanged between reads. A [`LogReader`] therefore
+//! caches the batches that it has decoded, and only compares their bytes with the segment file. A batch that is
+//! new, has moved or differs in any byte is read through the log's index, checksummed and decoded.
 
 use super::records::ProducerOrder;
 use crate::shared::disk::SimDisk;
@@ -16,20 +16,20 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// One batch as it lies in a log.
+/// A decoded copy of one record batch of a log.
 #[derive(Clone, Debug)]
 pub struct DumpedBatch {
     pub header: BatchHeader,
-    /// All of it, header included.
+    /// The batch's raw bytes, including the header.
     pub bytes: Bytes,
-    /// The records' offsets and values.
+    /// The offset and value of each record in the batch.
     pub records: Vec<(i64, Bytes)>,
-    /// The key and offset of each record that has a key, and whether it is a tombstone. Markers have none.
+    /// The key, offset and is-tombstone flag of each keyed record. Empty for a control batch.
     pub keys: Vec<(Bytes, i64, bool)>,
 }
 
 impl PartialEq for DumpedBatch {
-    /// The header and the records follow from the bytes.
+    /// Compares only the raw bytes, since they determine the header and the records.
     fn eq(&self, other: &Self) -> bool {
         self.bytes == other.bytes
     }
@@ -38,7 +38,7 @@ impl PartialEq for DumpedBatch {
 impl DumpedBatch {
     pub(crate) fn read(log: &Log, header: BatchHeader) -> Result<Self, Box<dyn Error>> {
         let bytes =
-            Bytes::from(log.read_batch(header.base_offset)?.ok_or("a batch that was listed is gone")?);
+            Bytes::from(log.read_batch(header.base_offset)?.ok_or("a listed batch is missing")?);
         Self::of(header, bytes)
     }
 
@@ -61,65 +61,66 @@ impl DumpedBatch {
     }
 }
 
-/// A log at one moment.
+/// A snapshot of a log's bounds and batches.
 #[derive(Clone, Debug, Default)]
 pub struct LogDump {
-    /// The log start.
+    /// The log start offset.
     pub start: i64,
-    /// The log end.
+    /// The log end offset.
     pub end: i64,
-    /// What the log says is flushed.
+    /// The offset up to which the log reports that it is flushed.
     pub flushed: i64,
-    /// Whether a write or sync has failed, or the outcome of an append is owed: what lies behind the end is unknown.
+    /// Whether the disk's contents after `end` are unknown, because a write or sync failed or an append is
+    /// still pending.
     pub is_tail_unknown: bool,
-    /// The batches that reach into the log, in order.
+    /// The batches that contain offsets in `start..end`, in offset order.
     pub batches: Vec<Arc<DumpedBatch>>,
 }
 
 impl LogDump {
-    /// The offsets and values of the records from the log start on.
+    /// Returns the offset and value of each record at or after the log start offset.
     pub fn records(&self) -> impl Iterator<Item = &(i64, Bytes)> {
         let records = self.batches.iter().flat_map(|batch| &batch.records);
         records.filter(|(offset, _)| *offset >= self.start)
     }
 
-    /// The batches that begin at one of these offsets.
+    /// Returns the batches whose base offset is in `offsets`.
     pub fn batches_within(&self, offsets: Range<i64>) -> &[Arc<DumpedBatch>] {
         let place = |offset: i64| self.batches.partition_point(|batch| batch.header.base_offset.0 < offset);
         &self.batches[place(offsets.start)..place(offsets.end.max(offsets.start))]
     }
 }
 
-/// A batch with its position in its segment.
+/// A batch's byte position in its segment file, and the batch.
 type PlacedBatch = (u64, Arc<DumpedBatch>);
 
-/// Reads one log of one process again and again.
+/// Dumps one log of one process repeatedly, and caches the decoded batches between dumps.
 #[derive(Debug, Default)]
 pub struct LogReader {
     /// The batches of the last dump.
     known: Vec<PlacedBatch>,
-    /// How many of them [`LogReader::unjudged`] has handed out.
+    /// The number of cached batches that [`LogReader::take_unchecked`] has already returned.
     judged: usize,
-    /// What those say about the producers.
+    /// The producer sequences and values in the batches that the oracles have already checked.
     order: ProducerOrder,
 }
 
 impl LogReader {
-    /// Reads a partition's log.
+    /// Dumps a partition's log.
     pub fn dump(&mut self, partition: &Partition, disk: &SimDisk) -> Result<LogDump, String> {
         let dump = partition.inspect(|_, log| self.read(log, disk)).map_err(|broken| broken.to_string())?;
-        dump.map_err(|error| format!("{}: the log does not read: {error}", partition.topic()))
+        dump.map_err(|error| format!("{}: cannot read the log: {error}", partition.topic()))
     }
 
-    /// Reads the metadata log.
+    /// Dumps the metadata log.
     pub fn dump_metadata(&mut self, log: &Log, disk: &SimDisk) -> Result<LogDump, String> {
-        self.read(log, disk).map_err(|error| format!("the metadata log does not read: {error}"))
+        self.read(log, disk).map_err(|error| format!("cannot read the metadata log: {error}"))
     }
 
-    /// The batches that were appended since the last call, and what the batches before them say about the producers. After any
-    /// other change of the log, these are all batches. `dump` is the last one that this reader has made.
+    /// Returns the batches appended since the previous call, and the `ProducerOrder` of the earlier batches. If
+    /// the log changed in any other way, returns all batches. `dump` must be this reader's latest dump.
     pub fn unjudged<'a>(&mut self, dump: &'a LogDump) -> (&'a [Arc<DumpedBatch>], &mut ProducerOrder) {
-        assert_eq!(dump.batches.len(), self.known.len(), "the dump is the last one");
+        assert_eq!(dump.batches.len(), self.known.len(), "the dump must be this reader's latest");
         let judged = std::mem::replace(&mut self.judged, dump.batches.len());
         (&dump.batches[judged..], &mut self.order)
     }
@@ -172,7 +173,7 @@ impl LogReader {
     }
 }
 
-/// The file of the segment that begins at `base`.
+/// Returns the path of the segment file with the base offset `base`.
 pub fn segment_path(log: &Log, base: Offset) -> PathBuf {
     log.dir().join(format!("{:020}.log", base.0))
 }

@@ -1,4 +1,5 @@
-//! Oracles over the lease of a broker (O48). Clients see a broken lease only if they ask the old leader at the worst moment.
+//! Oracles for broker leases (O48). They inspect the lease directly, because clients observe a violation only
+//! if a request reaches the old leader at exactly the wrong moment.
 
 use highwater_core::ids::{BrokerEpoch, BrokerId};
 use highwater_core::metadata::peer::{BrokerReply, BrokerReplyBody, BrokerRequest, BrokerRequestBody};
@@ -6,45 +7,47 @@ use highwater_core::metadata::{BrokerState, MetadataImage, SessionLimits};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 
-/// A process that holds a lease under `epoch` is neither fenced nor replaced in the newest committed metadata.
+/// Checks that broker `id`, which holds a lease under `epoch`, is neither fenced nor re-registered in `image`,
+/// the newest committed metadata.
 pub fn holder_is_not_fenced(image: &MetadataImage, id: BrokerId, epoch: BrokerEpoch) -> Result<(), String> {
     match image.broker(id) {
         Some(known) if known.epoch == epoch && known.state == BrokerState::Fenced => Err(format!(
-            "broker {id} holds a lease, and the metadata of offset {} have it fenced",
+            "broker {id} holds a lease, but is fenced in the metadata at offset {}",
             image.offset()
         )),
         Some(known) if known.epoch > epoch => Err(format!(
-            "broker {id} holds a lease under epoch {epoch}, and is registered under {}",
+            "broker {id} holds a lease under epoch {epoch}, but is registered under {}",
             known.epoch
         )),
         _ => Ok(()),
     }
 }
 
-/// The heartbeats of one process, as seen on the network.
+/// The broker heartbeats of one process and their replies, as observed on the network.
 #[derive(Debug, Default)]
 pub struct Heartbeats {
     sent: SortedMap<([u8; 16], u64), Instant>,
-    /// When the newest one left that was answered with "not fenced".
+    /// The send time of the newest heartbeat whose reply reported the broker as not fenced.
     granted: Option<Instant>,
 }
 
 impl Heartbeats {
-    /// A request leaves.
+    /// Records the send time of `request` if it is a heartbeat.
     pub fn sent(&mut self, now: Instant, request: &BrokerRequest) {
         if matches!(request.body, BrokerRequestBody::Heartbeat(_)) {
             self.sent.insert((request.incarnation, request.correlation), now);
         }
     }
 
-    /// A reply arrives.
+    /// Records `reply` if it is a heartbeat reply that reports the broker as not fenced.
     pub fn answered(&mut self, reply: &BrokerReply) {
         if matches!(reply.body, BrokerReplyBody::Heartbeat(stands) if !stands.is_fenced) {
             self.granted = self.granted.max(self.sent.remove(&(reply.incarnation, reply.correlation)));
         }
     }
 
-    /// The lease ends before a controller may take the broker for dead.
+    /// Checks that the broker's lease expires before a controller may consider the broker dead. `is_valid_at`
+    /// returns whether the lease is valid at an instant.
     pub fn bound_the_lease(&self, id: BrokerId, holds_at: impl Fn(Instant) -> bool) -> Result<(), String> {
         let silence = SessionLimits::default().refused_silence_max;
         if holds_at(self.granted.map_or(Instant::ZERO, |sent| sent + silence)) {

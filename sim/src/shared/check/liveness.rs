@@ -1,21 +1,22 @@
-//! Oracles over what must be right again once the faults are over.
+//! Liveness oracles, which check that the cluster recovers after the faults have ended.
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::{Replica, Role};
 
-/// How many elections of controllers a healed quorum may take to settle.
+/// The maximum number of controller elections that the quorum may need to stabilise after the faults end.
 const ELECTIONS_MAX: i32 = 3;
 
-/// L1: one node is the active controller, and every node takes the same one for it.
+/// L1: checks that exactly one node is the active controller and that all nodes agree on its id. `active`
+/// counts the active controllers; `known_controllers` has each node's view.
 pub fn one_active_controller(active: usize, known: &[Option<BrokerId>]) -> Result<(), String> {
     if active == 1 && known.windows(2).all(|pair| pair[0] == pair[1]) {
         return Ok(());
     }
-    Err(format!("{active} nodes are the active controller, and nodes take for it {known:?}"))
+    Err(format!("{active} nodes are the active controller, and the nodes report these controllers: {known:?}"))
 }
 
-/// L1: a healed quorum does not go on electing.
+/// L1: checks that the recovered quorum stops holding elections: its epoch may rise by at most `ELECTIONS_MAX`.
 pub fn few_elections(epoch_before: i32, epoch: i32) -> Result<(), String> {
     if epoch > epoch_before + ELECTIONS_MAX {
         return Err(format!("a healed quorum went from epoch {epoch_before} to {epoch}"));
@@ -23,35 +24,37 @@ pub fn few_elections(epoch_before: i32, epoch: i32) -> Result<(), String> {
     Ok(())
 }
 
-/// L2: a leader has heard of all its followers in its epoch. One that it has not heard of counts as in sync for a while
-/// yet. Then it leaves the ISR, and where nobody writes it never comes back.
+/// L2: checks that every follower has contacted the leader in the current leader epoch. A silent follower still
+/// counts as in sync for a while. It then leaves the ISR, and never rejoins if the partition receives no
+/// writes.
 pub fn leader_has_heard_of_all(name: &str, replica: &Replica) -> Result<(), String> {
     let Role::Leader(leader) = replica.role() else { return Ok(()) };
     match leader.unheard().next() {
         Some(silent) => {
             let epoch = leader.leader_epoch;
-            Err(format!("{name}: its leader of epoch {epoch} has not heard of its follower {silent}"))
+            Err(format!("{name}: its leader of epoch {epoch} has had no contact with follower {silent}"))
         }
         None => Ok(()),
     }
 }
 
-/// L5: every reassignment is done or given up.
+/// L5: checks that every partition reassignment has completed or was cancelled.
 pub fn nothing_is_moving(image: &MetadataImage) -> Result<(), String> {
     for topic in image.topics() {
         for (partition, state) in topic.partitions.iter() {
             if !state.adding.is_empty() || !state.removing.is_empty() {
-                return Err(format!("{} {partition} is still being moved: {state:?}", topic.name));
+                return Err(format!("{} {partition} is still being reassigned: {state:?}", topic.name));
             }
         }
     }
     Ok(())
 }
 
-/// O43: with all clients gone nobody waits for an answer, and no more watch for news than live on.
+/// O43: checks that, after all clients have disconnected, no request is still waiting and at most
+/// `watching_max` watches remain (those of followers and cached fetch sessions).
 pub fn nobody_waits(what: &str, waiting: usize, watching: usize, watching_max: usize) -> Result<(), String> {
     if waiting > 0 || watching > watching_max {
-        return Err(format!("{what}: {waiting} wait, {watching} watch and {watching_max} may"));
+        return Err(format!("{what}: {waiting} waiters and {watching} watches remain; {watching_max} watches are allowed"));
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Oracles over a partition's log: what a crash left of it, and what the replica derived from it.
+//! Oracles for a partition's log: its contents after a crash, its reads, and the producer state that the
+//! replica derives from it.
 
 use super::dump::LogDump;
 use super::producers::{ProducerModel, is_promoted_in};
@@ -10,17 +11,17 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::{FetchFrom, Isolation, Producers, Replica};
 use highwater_protocol::ErrorCode;
 
-/// What a crash may have taken.
+/// The data that a log may lose in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing: the process died and the page cache stayed.
+    /// No data may be lost: only the process died, and the page cache survived.
     Nothing,
-    /// Everything that was not flushed.
+    /// Any unflushed data may be lost, as in a power loss.
     Unflushed,
 }
 
-/// O40: after a crash the log is a prefix of what was written and covers everything that must have stayed.
-/// `flushed` is what was durable at the moment of the crash.
+/// O40: checks that the log after a crash is a prefix of the log before the crash, and has lost no more than
+/// `loss` allows. `flushed` is the offset up to which the log was durable at the crash.
 pub fn log_is_a_prefix(
     topic: &str,
     before: &LogDump,
@@ -31,7 +32,7 @@ pub fn log_is_a_prefix(
     let must_reach = if cut == Cut::Nothing { before.end } else { flushed };
     if after.end < must_reach {
         return Err(format!(
-            "{topic}: the log ended at {} with {flushed} flushed, and ends at {} after {cut:?} was cut",
+            "{topic}: the log ended at {} with {flushed} flushed, but ends at {} after a crash that may lose {cut:?}",
             before.end, after.end
         ));
     }
@@ -45,7 +46,7 @@ pub fn log_is_a_prefix(
     }
     if old.len() != new.len() {
         return Err(format!(
-            "{topic}: of {} batches {} are left between {from} and {to}",
+            "{topic}: of {} batches only {} remain between {from} and {to}",
             old.len(),
             new.len()
         ));
@@ -53,12 +54,12 @@ pub fn log_is_a_prefix(
     Ok(())
 }
 
-/// How many places of a log are read as a client would.
+/// The maximum number of offsets per log that `check_reads_match_scan` fetches as a client would.
 const PROBES: usize = 12;
 
-/// O16: a client that reads on from any offset gets the batch that a scan of the log finds there, whatever the log remembers of
-/// earlier reads. `read` tells the first offset of what a client gets, or nothing if it is refused. Asked of a leader, which has
-/// committed what lies below `committed`.
+/// O16: checks that a fetch from any offset returns the batch that a log scan finds at that offset, regardless
+/// of what the log caches from earlier reads. Runs on a leader that has committed all offsets below
+/// `committed`. `read` returns the base offset of the first fetched batch, or `None` if the fetch is rejected.
 pub fn reads_match_scan(
     topic: &str,
     dump: &LogDump,
@@ -67,14 +68,14 @@ pub fn reads_match_scan(
 ) -> Result<(), String> {
     let headers = dump.batches.iter().map(|batch| &batch.header);
     let known: Vec<&BatchHeader> = headers.filter(|header| header.last_offset().0 < committed).collect();
-    // From the end to the beginning, unlike any reader.
+    // Probe from the end to the start, unlike any real consumer.
     for header in known.iter().rev().step_by(known.len() / PROBES + 1) {
         let (first, last) = (header.base_offset, header.last_offset());
         let offset = Offset(first.0.midpoint(last.0).max(dump.start));
         match read(offset).map_err(|error| format!("{topic}: {error}"))? {
             Some(found) if found != first => {
                 return Err(format!(
-                    "{topic}: a client that asks for offset {offset} gets {found}, and it is in the batch at {first}"
+                    "{topic}: a fetch of offset {offset} returns {found}, but the offset is in the batch at {first}"
                 ));
             }
             _ => {}
@@ -83,7 +84,8 @@ pub fn reads_match_scan(
     Ok(())
 }
 
-/// The first offset of what a client gets that reads on from `offset`; nothing if the partition has another leader.
+/// Fetches from `offset` as a consumer would, and returns the base offset of the first batch. Returns `None` if
+/// the local log cannot serve the fetch, for example because another node leads the partition.
 pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Offset>, String> {
     let from = FetchFrom {
         offset,
@@ -93,12 +95,13 @@ pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Of
         from_follower: false,
     };
     match partition.fetch(from, 1, true) {
-        // The disk still has a segment that is being deleted.
+        // The offset is served from the object store, although the disk still has a segment that is being
+        // deleted.
         Ok(fetched) if fetched.cold.is_some() => Ok(None),
         Ok(fetched) => {
             first_batch(&fetched.plan)?.map(Some).ok_or(format!("nothing is read at offset {offset}"))
         }
-        // Retention may go on before its files do.
+        // Retention may advance the log start offset before it deletes the files.
         Err(ErrorCode::OffsetOutOfRange) => match partition.watermarks() {
             Ok((_, log_start)) if log_start <= offset => Err(format!("offset {offset} is out of range")),
             _ => Ok(None),
@@ -113,12 +116,13 @@ fn first_batch(plan: &ReadPlan) -> Result<Option<Offset>, String> {
     let header = FileRegion { len: HEADER_BYTES, ..region.clone() };
     header
         .read_into(&mut bytes)
-        .map_err(|error| format!("a batch that is to be sent does not read: {error}"))?;
+        .map_err(|error| format!("cannot read a fetched batch: {error}"))?;
     BatchHeader::parse(&bytes).map(|header| Some(header.base_offset)).map_err(|error| error.to_string())
 }
 
-/// O15: the producer state is a function of the log: what a full scan gives. Batches below the log start may still
-/// be remembered, and nothing else may. `image` is the node's.
+/// O15: checks that the replica's producer state equals the result of a full log scan. The state may
+/// additionally contain batches below the log start offset, but nothing else. `image` is the node's metadata
+/// image.
 pub fn producers_match_scan(
     topic: &str,
     replica: &Replica,
@@ -126,10 +130,10 @@ pub fn producers_match_scan(
     image: &MetadataImage,
 ) -> Result<(), String> {
     if log.pending().is_some() {
-        return Ok(()); // the replica knows of appends that wait behind the one that is owed
+        return Ok(()); // the replica's state already includes appends queued after the pending append
     }
     if log.poisoned().is_some() {
-        return Ok(()); // it serves nothing, and its last append is not in the log
+        return Ok(()); // a failed log serves no requests, and lacks the replica's last append
     }
     let mut model = ProducerModel::default();
     scan(log, |header, content| model.read(header, content)).map_err(|error| format!("{topic}: {error}"))?;
@@ -139,7 +143,8 @@ pub fn producers_match_scan(
         .map_err(|what| format!("{topic}: {what}"))
 }
 
-/// O74: a replica with cold records has the producers that a scan of its whole log gives. `image` is the node's.
+/// O74: checks that a replica with tiered records has the producer state that a scan of the full log, local and
+/// remote, yields. `image` is the node's metadata image.
 pub fn producers_match_whole_log(
     topic: &str,
     replica: &Replica,
@@ -159,10 +164,10 @@ pub fn producers_match_whole_log(
         .map_err(|what| format!("{topic}: {what}"))
 }
 
-/// O15 for a compacted log: a full scan gives each batch that a producer may send again.
+/// O15 for a compacted log: checks that a full scan recovers every batch that a producer may still retry.
 ///
-/// `last_sent` gives a producer's last sequence. A replica that lacks that batch may have lost it in a cut, and then remembers
-/// older ones which compaction was free to drop.
+/// `last_sent` returns a producer's last sequence number. A replica that lacks that batch may have truncated
+/// it, and then tracks older batches that compaction was allowed to remove.
 pub fn last_batches_are_in_scan(
     topic: &str,
     replica: &Replica,
@@ -172,7 +177,8 @@ pub fn last_batches_are_in_scan(
     if log.pending().is_some() || log.poisoned().is_some() {
         return Ok(());
     }
-    // The question here is what a restart would recover, so the product's own code reads the log.
+    // This oracle checks what a restart would recover, so it scans with the production code instead of the
+    // model.
     let mut scanned = Producers::new();
     let observe = |header: &BatchHeader, content| {
         scanned.observe(header, content);
@@ -188,7 +194,7 @@ pub fn last_batches_are_in_scan(
             let there = scanned.get(id).into_iter().flat_map(|it| &it.batches);
             if !there.map(|it| it.base_offset).any(|offset| offset == batch.base_offset) {
                 return Err(format!(
-                    "{topic}: producer {id} may send {batch:?} again, and a scan does not give it"
+                    "{topic}: producer {id} may retry {batch:?}, but a scan does not recover it"
                 ));
             }
             next = batch.base_sequence;
@@ -232,6 +238,6 @@ mod tests {
         };
         assert_eq!(judge(|offset| offset / 3 * 3), Ok(()));
         assert!(judge(|offset| offset.min(3) / 3 * 3).is_err(), "the last batch is not found");
-        assert!(judge(|_| 6).is_err(), "a reader is sent beyond what it asked for");
+        assert!(judge(|_| 6).is_err(), "a fetch skips beyond the requested offset");
     }
 }

@@ -1,11 +1,12 @@
-//! Oracles over the metadata that nodes have applied.
+//! Oracles for the nodes' metadata images.
 
 use crate::whole::history::History;
 use highwater_core::ids::{BrokerId, Offset, TopicId};
 use highwater_core::metadata::{BrokerState, ConfigResource, MetadataImage};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// O37: two nodes that have applied the log up to the same offset hold the same metadata.
+/// O37: checks that two nodes that have applied the metadata log up to the same offset have equal images. Each
+/// argument is a node id and that node's image.
 pub fn images_are_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)) -> Result<(), String> {
     if one.1.offset() == other.1.offset() && one.1 != other.1 {
         return Err(format!(
@@ -18,7 +19,8 @@ pub fn images_are_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)
     Ok(())
 }
 
-/// O37: a snapshot gives the same metadata again. So does an older snapshot with the difference between the two.
+/// O37: checks that a snapshot of `image` restores to an equal image, and that a snapshot of `before` plus the
+/// delta to `image` does too.
 pub fn snapshot_and_difference_are_whole(
     before: &MetadataImage,
     image: &MetadataImage,
@@ -26,7 +28,7 @@ pub fn snapshot_and_difference_are_whole(
     image.assert_invariants();
     let offset = image.offset();
     if MetadataImage::restore(&image.snapshot(), offset) != *image {
-        return Err(format!("a snapshot at offset {offset} gives other metadata than the log"));
+        return Err(format!("a snapshot at offset {offset} restores metadata that differ from the log's"));
     }
     let changes = image.changes_since(before);
     if MetadataImage::restore(before.snapshot().iter().chain(&changes), offset) != *image {
@@ -38,8 +40,9 @@ pub fn snapshot_and_difference_are_whole(
     Ok(())
 }
 
-/// O38: along the metadata log a broker's epoch never goes back, and a fenced broker leads nothing. `known` holds for each
-/// broker the largest offset at which its epoch was seen; nodes that are behind may have older ones.
+/// O38: checks that a broker's epoch never decreases along the metadata log, and that no fenced broker leads a
+/// partition. `known` records, for each broker, the highest offset observed and the broker's epoch at that
+/// offset. Lagging nodes may have older epochs.
 pub fn brokers_are_sound(
     node: i32,
     image: &MetadataImage,
@@ -71,43 +74,46 @@ pub fn brokers_are_sound(
     Ok(())
 }
 
-/// O46: once all nodes know the same, what an operator was told is done is done.
+/// O46: checks that every topic deletion and config change acknowledged to an operator is in effect. Call only
+/// after all nodes' metadata have converged.
 pub fn acknowledged_changes_hold(history: &History, image: &MetadataImage) -> Result<(), String> {
     if let Some(id) = history.deleted.iter().find(|id| image.topic_by_id(TopicId(id.0)).is_some()) {
-        return Err(format!("the deletion of topic {id:?} was acknowledged, and it is there"));
+        return Err(format!("the deletion of topic {id:?} was acknowledged, but the topic exists"));
     }
     for ((topic, name), setting) in &history.settings {
         let resource = ConfigResource::Topic(TopicId(topic.0));
         let value = image.config(&resource).get(name);
         if value != setting.acked.as_ref() && !value.is_some_and(|value| setting.unknown.contains(value)) {
-            return Err(format!("{name} is {value:?}, and {setting:?} of it was acknowledged"));
+            return Err(format!("{name} is {value:?}, but its history is {setting:?}"));
         }
     }
     Ok(())
 }
 
-/// What was seen of a topic id along the metadata log.
+/// The observed lifetime of one topic id in the metadata log.
 #[derive(Clone, Debug)]
 struct KnownTopic {
     name: String,
-    /// From where on it was there.
+    /// The lowest metadata offset at which the topic was observed to exist.
     since: Offset,
-    /// Where it was found to be gone.
+    /// The lowest metadata offset at which the topic was observed to be deleted, if any.
     gone_at: Option<Offset>,
 }
 
-/// Every topic that there ever was.
+/// Every topic that was observed in any metadata image of the run.
 #[derive(Debug, Default)]
 pub struct KnownTopics {
     by_id: SortedMap<TopicId, KnownTopic>,
-    /// Images of these offsets were looked at; those of one offset are equal (O37).
+    /// The offsets of the images already checked. One check per offset suffices, because images at the same
+    /// offset are equal (O37).
     judged: SortedSet<Offset>,
-    /// Topics that an operator restores. They come back under their id.
+    /// The topics that an operator restores. They are exempt from the check, because they reappear with their
+    /// old id.
     pub restored: SortedSet<TopicId>,
 }
 
-/// O12: a topic id is of one topic, and once that is deleted it is never there again: a topic made anew under its name
-/// has another one.
+/// O12: checks that a topic id always belongs to one topic name and never reappears after the topic's deletion.
+/// A topic recreated under the same name must have a new id.
 pub fn topic_ids_are_used_once(image: &MetadataImage, known: &mut KnownTopics) -> Result<(), String> {
     let at = image.offset();
     if !known.judged.insert(at) {
@@ -119,11 +125,11 @@ pub fn topic_ids_are_used_once(image: &MetadataImage, known: &mut KnownTopics) -
         seen.since = seen.since.min(at);
         let name = &topic.name;
         if seen.name != **name {
-            return Err(format!("the id of topic {} is now that of {name}", seen.name));
+            return Err(format!("the id of topic {} now belongs to {name}", seen.name));
         }
         if seen.gone_at.is_some_and(|gone_at| gone_at <= at) {
             return Err(format!(
-                "topic {name} was deleted at offset {:?} and is there at {at}",
+                "topic {name} was deleted at offset {:?} but exists at {at}",
                 seen.gone_at
             ));
         }
@@ -156,9 +162,9 @@ mod tests {
             images.iter().try_for_each(|image| topic_ids_are_used_once(image, &mut known))
         };
         assert_eq!(judge_all(&[&without, &with, &other]), Ok(()));
-        assert_eq!(judge_all(&[&other, &without, &with]), Ok(()), "as nodes see it that are behind");
+        assert_eq!(judge_all(&[&other, &without, &with]), Ok(()), "lagging nodes may be observed later");
         assert!(judge_all(&[&with, &other, &back]).is_err());
-        assert!(judge_all(&[&with, &back]).is_ok(), "nobody saw that it was gone");
+        assert!(judge_all(&[&with, &back]).is_ok(), "the deletion was not observed");
         assert!(judge_all(&[&with, &renamed]).is_err());
     }
 

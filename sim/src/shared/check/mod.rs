@@ -1,5 +1,5 @@
-//! The oracles: each a named function that compares what it is given and says what is wrong. None draws a random
-//! number and none changes anything.
+//! Oracles: named functions that check an invariant on their arguments and return an error that describes any
+//! violation. An oracle never uses randomness and never changes the simulated system.
 
 pub mod compaction;
 #[cfg(madsim)]

@@ -1,6 +1,7 @@
-//! The oracles' own model of what a replica must remember of producers (O15, O74).
+//! An independent model of the producer state that a replica must track (O15, O74).
 //!
-//! It shares no code with `Producers::observe`, so a mistake there cannot make both sides of a comparison wrong alike.
+//! The model shares no code with `Producers::observe`, so a bug there cannot affect both sides of a comparison
+//! in the same way.
 
 use highwater_core::batch::{BatchHeader, Content};
 use highwater_core::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
@@ -8,10 +9,11 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::{FAILOVER_COORDINATOR, Producer, Producers, is_promoted};
 use highwater_core::sorted::SortedMap;
 
-/// The most batches that a producer has in flight, and may send again.
+/// The maximum number of batches that a producer has in flight and may therefore retry.
 const IN_FLIGHT_MAX: usize = 5;
 
-/// What the retry of a batch is recognised by, and answered with.
+/// The metadata of a written batch: the first and last sequence, which identify a retry, and the offsets and
+/// timestamp for the retry's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Written {
     sequences: [Sequence; 2],
@@ -19,30 +21,30 @@ struct Written {
     timestamp_ms: i64,
 }
 
-/// A producer's newest epoch, with all its batches of records.
+/// A producer's newest epoch, and all data batches that the producer wrote in that epoch.
 #[derive(Debug)]
 struct Session {
     epoch: ProducerEpoch,
     written: Vec<Written>,
 }
 
-/// The producers of the batches that it was shown.
+/// The expected producer state of a partition, built from the batches passed to `observe`.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerModel {
     sessions: SortedMap<ProducerId, Session>,
-    /// The log has gone on after a mirror's promotion.
+    /// Whether the model has observed a batch written after a mirror's promotion, other than a failover marker.
     shows_promotion: bool,
 }
 
-/// Whether the metadata say that a partition was a mirror's copy, and is promoted.
+/// Whether `image` shows that the partition was a mirror's target and has been promoted.
 pub(crate) fn is_promoted_in(image: &MetadataImage, partition: TopicPartition) -> bool {
     image.partition(partition).is_some_and(|state| is_promoted(state.leader_epoch))
 }
 
 impl ProducerModel {
-    /// Takes the next batch of the log.
+    /// Applies the log's next batch to the model.
     pub(crate) fn read(&mut self, header: &BatchHeader, content: Content) {
-        // The markers of a failover end the source's transactions. Compaction may have emptied one.
+        // Failover markers end the source cluster's transactions. Compaction may have emptied such a marker.
         let is_of_failover =
             matches!(content, Content::Marker(_, FAILOVER_COORDINATOR) | Content::OtherControl);
         if is_promoted(header.leader_epoch) && !self.shows_promotion && !is_of_failover {
@@ -66,13 +68,15 @@ impl ProducerModel {
         }
     }
 
-    /// Compares a replica's producers with the model. The replica may also remember batches that begin before `start`.
+    /// Compares a replica's producer state, `live`, with the model. The replica may also track batches with a
+    /// base offset below `start`.
     ///
-    /// `is_promoted` is what the metadata say: a promoted leader forgets the source's producers before its log shows why.
+    /// `is_promoted` comes from the metadata: a promoted leader discards the source's producers before its log
+    /// shows the promotion.
     pub(crate) fn compare(&self, live: &Producers, start: Offset, is_promoted: bool) -> Result<(), String> {
         if live.are_own() && !is_promoted {
             return Err(
-                "the replica has forgotten the producers of a source, and nobody has promoted it".to_owned()
+                "the replica discarded the mirror source's producers without a promotion".to_owned()
             );
         }
         let nobody = SortedMap::new();
@@ -80,19 +84,19 @@ impl ProducerModel {
         let sessions = if is_just_promoted { &nobody } else { &self.sessions };
         for (id, session) in sessions {
             let known =
-                live.get(*id).ok_or_else(|| format!("producer {id} wrote to the log and is forgotten"))?;
+                live.get(*id).ok_or_else(|| format!("producer {id} wrote to the log but the replica does not track it"))?;
             let newest = &session.written[session.written.len().saturating_sub(IN_FLIGHT_MAX)..];
             let wanted = Vec::from_iter(newest.iter().copied().filter(|batch| batch.offsets[0] >= start));
             if known.epoch != session.epoch || remembered(known, start) != wanted {
                 let epoch = session.epoch;
                 return Err(format!(
-                    "producer {id} is {known:?}, and the log gives epoch {epoch} with {wanted:?}"
+                    "producer {id} is {known:?}, but the log yields epoch {epoch} with {wanted:?}"
                 ));
             }
         }
         for (id, known) in live.iter() {
             if !sessions.contains_key(&id) && !remembered(known, start).is_empty() {
-                return Err(format!("producer {id} wrote nothing to the log and is {known:?}"));
+                return Err(format!("producer {id} wrote nothing to the log but is tracked as {known:?}"));
             }
         }
         Ok(())

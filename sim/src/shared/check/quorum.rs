@@ -1,5 +1,5 @@
-//! Oracles over the replicas of the metadata log (O39), seen side by side. Kafka's own event simulation has the same:
-//! MonotonicEpoch, SingleLeader, MonotonicHighWatermark, MajorityReachedHighWatermark.
+//! Oracles that compare the replicas of the metadata log (O39). They correspond to these invariants of Kafka's
+//! Raft event simulation: MonotonicEpoch, SingleLeader, MonotonicHighWatermark, MajorityReachedHighWatermark.
 
 use highwater_broker::node::Node;
 use highwater_broker::storage::log::Log;
@@ -7,29 +7,31 @@ use highwater_core::ids::{BrokerId, DirectoryId, Offset};
 use highwater_core::quorum::{ControlRecord, Quorum, ReplicaKey, Role, VoterSet, control_records};
 use highwater_core::sorted::SortedMap;
 
-/// One replica as it is now.
+/// A snapshot of one replica of the metadata log, for the oracles.
 #[derive(Clone, Debug)]
 pub struct QuorumView {
-    /// Node and disk.
+    /// The replica's node id and directory id.
     pub key: ReplicaKey,
-    /// The epoch it is in.
+    /// The replica's current quorum epoch.
     pub epoch: i32,
-    /// For whom it has voted in which epoch, on its device.
+    /// The epoch persisted on the replica's disk, and the candidate that the replica voted for in that epoch,
+    /// if any.
     pub vote: (i32, Option<ReplicaKey>),
-    /// Whether it leads.
+    /// Whether the replica is the quorum's leader.
     pub is_leader: bool,
-    /// What it knows to be committed.
+    /// The offset below which the replica knows the log to be committed.
     pub high_watermark: i64,
-    /// The end of its log.
+    /// The replica's log end offset.
     pub end: i64,
-    /// How much of it may be on the device.
+    /// The offset up to which the log may be on the device: the flushed offset, or the log start if that is
+    /// higher.
     pub durable: i64,
-    /// Who votes: by the log before the high watermark, and by each change since.
+    /// The voter set in effect at the high watermark, followed by the voter set after each later change.
     pub voters: Vec<VoterSet>,
 }
 
 impl QuorumView {
-    /// Looks at a node's replica; none if its cell is broken.
+    /// Captures the state of a node's metadata replica. Returns `None` if the replica's cell is broken.
     pub fn of(node: &Node) -> Option<Self> {
         node.controller().inspect(Self::see)
     }
@@ -52,21 +54,25 @@ impl QuorumView {
     }
 }
 
-/// What was seen of the quorum so far.
+/// The leaders, votes, epochs and high watermarks observed in the metadata quorum so far.
 #[derive(Debug, Default)]
 pub struct QuorumLedger {
     leaders: SortedMap<i32, ReplicaKey>,
-    /// By disk and epoch.
+    /// The candidate that each replica voted for, by voting replica and epoch.
     votes: SortedMap<(ReplicaKey, i32), BrokerId>,
-    /// The newest epoch on each disk.
+    /// The highest persisted epoch observed on each replica.
     epochs: SortedMap<ReplicaKey, i32>,
-    /// The largest high watermark that anybody knew, by the epoch that it was in then: nothing of it is of a later one.
+    /// The highest high watermark observed, by the epoch that the reporting replica was in. No record below
+    /// that offset is from a later epoch.
     committed: SortedMap<i32, i64>,
 }
 
 impl QuorumLedger {
-    /// O39, O8: one leader in each epoch, who has everything that was committed before; one vote of each disk in each
-    /// epoch; and no disk goes back to an older epoch.
+    /// Adds a replica's snapshot to the history, and checks (O39, O8) that:
+    ///
+    /// - each epoch has one leader, whose log contains everything committed earlier;
+    /// - each replica votes for at most one candidate per epoch;
+    /// - no replica's persisted epoch decreases.
     pub fn learn(&mut self, view: &QuorumView) -> Result<(), String> {
         let QuorumView { key, epoch, .. } = *view;
         if view.is_leader {
@@ -74,7 +80,8 @@ impl QuorumLedger {
             if leader != key {
                 return Err(format!("{leader} and {key} lead the quorum in epoch {epoch}"));
             }
-            // One that was deposed may not know it, and stays behind those after it.
+            // A deposed leader may not know it yet and lags its successors, so ignore commits from later
+            // epochs.
             let committed = self.committed_by(epoch);
             let end = view.end;
             if end < committed {
@@ -99,14 +106,16 @@ impl QuorumLedger {
         Ok(())
     }
 
-    /// Everything before it was seen to be committed by the end of `epoch`: a leader of then has it.
+    /// Returns the highest high watermark observed in `epoch` or earlier. The leader of `epoch` must have all
+    /// records below it.
     fn committed_by(&self, epoch: i32) -> i64 {
         self.committed.range(..=epoch).map(|(_, known)| *known).max().unwrap_or(0)
     }
 
-    /// O39: a leader has at most one change of voters that is not committed. `changes` are those behind its own high
-    /// watermark, but one that was started again and elected knows nothing as committed before the first record of its
-    /// epoch is: what anybody knew before it counts, too.
+    /// O39: checks that a leader has at most one uncommitted voter change. `changes` are the offsets of the
+    /// voter changes at or after the leader's own high watermark. A restarted and newly elected leader knows no
+    /// high watermark until its epoch's first record commits, so the high watermarks observed on any replica up
+    /// to `epoch` count as well.
     pub fn one_change_of_voters(&self, leader: BrokerId, epoch: i32, changes: &[i64]) -> Result<(), String> {
         let committed = self.committed_by(epoch);
         let open: Vec<_> = changes.iter().filter(|at| **at >= committed).collect();
@@ -114,22 +123,24 @@ impl QuorumLedger {
             return Ok(());
         }
         Err(format!(
-            "node {leader} leads in epoch {epoch} with {} uncommitted changes of voters, at {open:?}; everything before \
+            "node {leader} leads in epoch {epoch} with {} uncommitted voter changes, at {open:?}; everything before \
              {committed} was committed",
             open.len()
         ))
     }
 
-    /// The newest epoch that anybody led in.
+    /// Returns the highest epoch in which a leader was observed, or 0 if there was none.
     pub fn newest_epoch(&self) -> i32 {
         self.leaders.last_key_value().map_or(0, |(epoch, _)| *epoch)
     }
 }
 
-/// O39: what a replica knows to be committed is held by a majority of those who vote. `views` are those that can be looked
-/// at; a voter that cannot, or whose disk was lost since, may have held it. A log counts as far as it is on the device.
-/// Any set of voters from the high watermark on may have committed it: a leader goes by its newest set even before that is
-/// committed, and a replica that has restarted knows only an earlier high watermark.
+/// O39: checks that a majority of the voters has durably stored the log up to the high watermark of `snapshot`.
+///
+/// `snapshots` covers the replicas that can be inspected. A voter without a snapshot, or whose disk has since
+/// been lost, is assumed to have stored the records. Any voter set from the high watermark on may supply the
+/// majority: a leader uses its newest voter set even before that set commits, and a restarted replica knows
+/// only an earlier high watermark.
 pub fn majority_holds(view: &QuorumView, views: &[QuorumView]) -> Result<(), String> {
     let holds = |id: BrokerId, disk: DirectoryId| match views.iter().find(|other| other.key.id == id) {
         Some(other) => {
@@ -150,13 +161,13 @@ pub fn majority_holds(view: &QuorumView, views: &[QuorumView]) -> Result<(), Str
     let newest = view.voters.last().into_iter().flat_map(VoterSet::iter);
     let voters: Vec<_> = newest.map(|(id, voter)| (id, voter.directory_id)).collect();
     Err(format!(
-        "{} takes everything up to {} for committed; logs end at {ends:?}, voters are {voters:?}",
+        "{} considers everything up to {} committed; logs end at {ends:?}, voters are {voters:?}",
         view.key, view.high_watermark
     ))
 }
 
-/// Where the changes of voters stand that a leader does not know to be committed, and the epoch it is in; none if it does
-/// not lead.
+/// Returns the node's quorum epoch and the offsets of the voter changes at or after its high watermark. Returns
+/// `None` if the node is not the leader.
 pub fn open_changes(node: &Node) -> Option<Result<(i32, Vec<i64>), String>> {
     node.controller().inspect(|quorum, log| {
         let is_leader = matches!(quorum.role(), Role::Leader(_));
@@ -209,12 +220,12 @@ mod tests {
     fn a_commit_that_no_majority_holds_is_noticed() {
         let leader = view(1, 10, 9);
         assert!(majority_holds(&leader, &[leader.clone(), view(2, 0, 10), view(3, 0, 10)]).is_ok());
-        assert!(majority_holds(&leader, &[leader.clone(), view(2, 0, 10)]).is_ok(), "the third may hold it");
+        assert!(majority_holds(&leader, &[leader.clone(), view(2, 0, 10)]).is_ok(), "the third voter may have the records");
         assert!(majority_holds(&leader, &[leader.clone(), view(2, 0, 10), view(3, 0, 9)]).is_err());
         let other_disk = QuorumView { key: ReplicaKey { id: BrokerId(3), ..key(9) }, ..view(3, 0, 10) };
         assert!(
             majority_holds(&leader, &[leader.clone(), view(2, 0, 10), other_disk]).is_ok(),
-            "the lost disk may have held it"
+            "the lost disk may have had the records"
         );
     }
 
@@ -236,11 +247,11 @@ mod tests {
         let leads = |id, epoch, end| QuorumView { is_leader: true, epoch, ..view(id, 0, end) };
         let mut ledger = QuorumLedger::default();
         assert!(ledger.learn(&leads(1, 4, 10)).is_ok());
-        // Nobody saw who led in epoch 5.
+        // The leader of epoch 5 was not observed.
         assert!(ledger.learn(&QuorumView { epoch: 5, ..view(2, 12, 12) }).is_ok());
-        assert!(ledger.learn(&leads(1, 4, 10)).is_ok(), "deposed, and does not know it");
+        assert!(ledger.learn(&leads(1, 4, 10)).is_ok(), "a deposed leader may lag");
         assert!(ledger.learn(&leads(3, 5, 12)).is_ok());
-        assert!(ledger.learn(&leads(1, 4, 10)).is_ok(), "deposed, and does not know it");
+        assert!(ledger.learn(&leads(1, 4, 10)).is_ok(), "a deposed leader may lag");
         assert!(ledger.learn(&leads(2, 6, 11)).is_err());
     }
 
@@ -249,13 +260,13 @@ mod tests {
         let mut ledger = QuorumLedger::default();
         assert!(
             ledger.one_change_of_voters(BrokerId(3), 6, &[7, 9]).is_err(),
-            "nobody knows either as committed"
+            "neither change is known to be committed"
         );
         assert!(ledger.learn(&QuorumView { epoch: 5, ..view(1, 8, 12) }).is_ok());
         assert!(ledger.learn(&QuorumView { epoch: 7, ..view(1, 14, 14) }).is_ok());
-        // Started again and just elected, it counts from the beginning of its log.
+        // A restarted, newly elected leader reports the changes from the start of its log.
         assert!(ledger.one_change_of_voters(BrokerId(3), 6, &[2, 4, 7]).is_ok(), "all were committed before");
-        assert!(ledger.one_change_of_voters(BrokerId(3), 6, &[2, 7, 8]).is_ok(), "the last one may be open");
+        assert!(ledger.one_change_of_voters(BrokerId(3), 6, &[2, 7, 8]).is_ok(), "the last change may be uncommitted");
         assert!(ledger.one_change_of_voters(BrokerId(3), 6, &[2, 8, 11]).is_err());
         assert!(
             ledger.one_change_of_voters(BrokerId(3), 4, &[2, 7]).is_err(),

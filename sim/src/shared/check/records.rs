@@ -1,4 +1,4 @@
-//! Oracles over records: what was acknowledged, what was read, what lies in the log.
+//! Oracles that compare the records that were sent, acknowledged and consumed with the records in the log.
 
 use super::dump::{DumpedBatch, LogDump};
 use crate::whole::history::PartitionHistory;
@@ -7,22 +7,24 @@ use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use std::sync::Arc;
 
+/// Returns a record value without its padding, which starts at the first dot.
 fn text(value: &Bytes) -> String {
     String::from_utf8_lossy(value.split(|b| *b == b'.').next().unwrap_or_default()).into_owned()
 }
 
-/// O1: each acks=all record acknowledged stays at its offset with its bytes, until something may delete it.
+/// O1: checks that each record acknowledged with acks=all stays at its offset with the same bytes, until
+/// retention or a request may delete it.
 pub fn acked_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
     let kept_from = log.start;
     if kept_from > history.removable_before && !history.is_retained && kept_from > 0 {
         return Err(format!(
-            "{}: the log starts at {kept_from}, and nobody asked to delete beyond {}",
+            "{}: the log starts at {kept_from}, but no client requested deletion beyond {}",
             history.topic, history.removable_before
         ));
     }
     match first_difference(&history.acked, log) {
         Some((offset, value, Some(there))) => Err(format!(
-            "{}: offset {offset} was acknowledged as {} and holds {}",
+            "{}: offset {offset} was acknowledged as {} but contains {}",
             history.topic,
             text(value),
             text(there)
@@ -38,7 +40,8 @@ pub fn acked_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<(
     }
 }
 
-/// The first offset from the log start on at which the log lacks the expected value, that value, and what the log has instead.
+/// Finds the first offset at or after the log start at which the log lacks the expected value. Returns the
+/// offset, the expected value, and the log's actual value, if any.
 fn first_difference<'a>(
     expected: &'a SortedMap<i64, Bytes>,
     log: &'a LogDump,
@@ -54,15 +57,17 @@ fn first_difference<'a>(
     None
 }
 
-/// O13: what a request deleted, and was answered for, stays deleted: a log that is long enough starts there or later.
+/// O13: checks that records stay deleted after an acknowledged DeleteRecords request: the log starts at or
+/// after the requested offset, or at its end if the log is shorter.
 pub fn deleted_records_stay_away(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
     let floor = history.removed_before.min(log.end);
     never_decreases(&history.topic, "log start", floor, log.start)
 }
 
-/// O2: what any reader saw at an offset is what every reader sees there later, and what the produce answer said.
+/// O2: checks that the `value` that a consumer read at `offset` matches all earlier reads and the acknowledged
+/// record at that offset.
 pub fn readers_agree(history: &PartitionHistory, offset: i64, value: &Bytes) -> Result<(), String> {
-    for (who, known) in [("a reader saw", &history.seen), ("a producer was told of", &history.acked)] {
+    for (who, known) in [("a reader saw", &history.seen), ("a producer got an ack for", &history.acked)] {
         if let Some(known) = known.get(&offset).filter(|known| *known != value) {
             return Err(format!(
                 "{}: at offset {offset} {who} {}, a reader now sees {}",
@@ -75,7 +80,7 @@ pub fn readers_agree(history: &PartitionHistory, offset: i64, value: &Bytes) -> 
     Ok(())
 }
 
-/// O2 on the log itself, at rest: it holds what readers saw.
+/// O2 for a quiescent log: checks that the log contains every record that a consumer read.
 pub fn seen_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
     let Some((offset, value, there)) = first_difference(&history.seen, log) else { return Ok(()) };
     let there = there.map_or_else(|| "nothing".to_owned(), text);
@@ -86,7 +91,8 @@ pub fn seen_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<()
     ))
 }
 
-/// What idempotent producers have written to one log, up to some batch.
+/// The sequences and values that idempotent producers wrote to a prefix of one log, for detecting duplicates
+/// and reordering.
 #[derive(Debug, Default)]
 pub struct ProducerOrder {
     sequences: SortedSet<(ProducerId, ProducerEpoch, i32)>,
@@ -96,7 +102,8 @@ pub struct ProducerOrder {
 }
 
 impl ProducerOrder {
-    /// O3 for the next batches: a sequence occurs once per producer and epoch, and an idempotent producer's value once.
+    /// O3 for the log's next batches: checks that each sequence occurs once per producer and epoch, and that
+    /// each value of an idempotent producer occurs once.
     pub fn no_duplicates(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
         for batch in batches.iter().filter(|batch| batch.header.has_producer_id()) {
             let header = &batch.header;
@@ -118,16 +125,17 @@ impl ProducerOrder {
         Ok(())
     }
 
-    /// O4 for the next batches: an idempotent producer's records lie in the order sent. Values are `producer-number.padding`.
+    /// O4 for the log's next batches: checks that an idempotent producer's records appear in the order sent.
+    /// Values have the form `producer-number.padding`.
     pub fn sends_are_in_order(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
         for batch in batches.iter().filter(|batch| batch.header.has_producer_id()) {
             for (offset, value) in &batch.records {
                 let name = text(value);
                 let Some((producer, number)) = name.split_once('-') else { continue };
-                let number: u64 = number.parse().map_err(|_| format!("{topic}: nobody sent {name}"))?;
+                let number: u64 = number.parse().map_err(|_| format!("{topic}: no client sent {name}"))?;
                 let before = self.numbers.insert(producer.to_owned(), number);
                 if let Some(before) = before.filter(|before| *before >= number) {
-                    return Err(format!("{topic}: {name} at offset {offset} lies behind number {before}"));
+                    return Err(format!("{topic}: {name} at offset {offset} follows number {before}"));
                 }
             }
         }
@@ -135,27 +143,28 @@ impl ProducerOrder {
     }
 }
 
-/// O17: only bytes that somebody sent are there.
+/// O17: checks that `batches` contain only values that a client sent.
 pub fn only_sent_records(history: &PartitionHistory, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
     let mut records = batches.iter().flat_map(|batch| &batch.records);
     match records.find(|(_, value)| !history.sent.contains(value)) {
         Some((offset, value)) => {
-            Err(format!("{}: nobody sent {} at offset {offset}", history.topic, text(value)))
+            Err(format!("{}: no client sent {} at offset {offset}", history.topic, text(value)))
         }
         None => Ok(()),
     }
 }
 
-/// O5, O13: a bound of the log that a client is told is not below what was told before it asked.
+/// O5, O13: checks that a log bound `reported` to a client is not below `floor`, the value reported before the
+/// client sent its request.
 pub fn never_decreases(topic: &str, what: &str, floor: i64, told: i64) -> Result<(), String> {
     if told < floor {
-        return Err(format!("{topic}: the {what} is {told} after {floor} had been told"));
+        return Err(format!("{topic}: the {what} is {told} after {floor} had been reported"));
     }
     Ok(())
 }
 
-/// O16: who reads from a position on is given every record from there on. Nothing that clients write to here is
-/// compacted or transactional, so offsets have no gaps.
+/// O16: checks that a consumer that fetches from `position` receives consecutive offsets. The topics checked
+/// here are neither compacted nor transactional, so their offsets have no gaps.
 pub fn none_is_skipped(
     topic: &str,
     position: i64,

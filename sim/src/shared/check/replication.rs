@@ -1,4 +1,4 @@
-//! Oracles over the replicas of one partition, seen side by side.
+//! Oracles that check the replicas of one partition against each other and against the metadata.
 
 use super::dump::{DumpedBatch, LogDump};
 use crate::whole::history::PartitionKey;
@@ -8,40 +8,44 @@ use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
 use highwater_core::replica::{Replica, Role};
 use highwater_core::sorted::SortedMap;
 
-/// One replica as it is now, without its records.
+/// A snapshot of a partition replica's offsets and role, without its records.
 #[derive(Clone, Debug)]
 pub struct ReplicaView {
-    /// The node that it is on.
+    /// The id of the node that hosts the replica.
     pub node: i32,
-    /// The epoch in which it leads, if it does.
+    /// The replica's leader epoch, or `None` if the replica is not the leader.
     pub leads_in: Option<i32>,
-    /// What it knows to be committed.
+    /// The offset below which the replica knows the log to be committed.
     pub high_watermark: i64,
-    /// The first offset that it keeps.
+    /// The start offset of the replica's local log.
     pub start: i64,
-    /// The end of its log.
+    /// The replica's log end offset.
     pub end: i64,
-    /// What of it would survive a power cut.
+    /// The offset up to which the log would survive a power loss.
     pub flushed: i64,
-    /// Whether it serves at all.
+    /// Whether the replica is a leader or follower, rather than offline.
     pub is_online: bool,
-    /// Whose ends bound its high watermark, if it leads.
+    /// The replicas whose log end offsets bound the leader's high watermark. Empty unless the replica is the
+    /// leader.
     pub maximal_isr: Vec<BrokerId>,
-    /// The registration that these follow from.
+    /// The partition epoch on which the leader's `maximal_isr` is based, or -1 if the replica is not the
+    /// leader.
     pub partition_epoch: PartitionEpoch,
-    /// Up to where it tells its leader that it has the records, if it follows one.
+    /// The offset up to which a follower reports to its leader that it has the records. `None` if the replica
+    /// follows no leader.
     pub vouches_for: Option<i64>,
 }
 
 impl ReplicaView {
-    /// Looks at a node's replica; none if its cell is broken.
+    /// Captures the state of a node's replica. Returns `None` if the replica's cell is broken.
     pub fn of(node: i32, partition: &Partition) -> Option<Self> {
         let view = partition.inspect(|replica, log| Self {
             node,
             leads_in: replica.leader_epoch().map(|epoch| epoch.0),
             high_watermark: replica.high_watermark().0,
             start: log.log_start().0,
-            // A log that begins inside of a batch which the disk still owes is behind its start: nothing between is left.
+            // If the log starts inside a batch whose append is still pending, the settled end is below the
+            // start. Treat the log as empty.
             end: log.settled_end().max(replica.local_start()).0,
             flushed: log.flushed_through().0,
             vouches_for: replica.fetch_position().map(|(_, position)| position.safe_end.0),
@@ -58,7 +62,8 @@ impl ReplicaView {
         view.ok()
     }
 
-    /// A replica of the metadata log, of which only what is committed counts beside the log itself.
+    /// Builds a snapshot for a replica of the metadata log. Only the high watermark and the log's bounds are
+    /// meaningful.
     pub fn of_log(node: i32, high_watermark: i64, log: &LogDump) -> Self {
         let LogDump { start, end, flushed, .. } = *log;
         Self {
@@ -76,7 +81,7 @@ impl ReplicaView {
     }
 }
 
-/// O5, O13: a replica's bounds are in order.
+/// O5, O13: checks that an online replica has log start <= high watermark <= log end.
 pub fn bounds_are_in_order(topic: &str, view: &ReplicaView) -> Result<(), String> {
     let ReplicaView { node, start, high_watermark, end, .. } = view;
     if view.is_online && (start > high_watermark || high_watermark > end) {
@@ -87,7 +92,8 @@ pub fn bounds_are_in_order(topic: &str, view: &ReplicaView) -> Result<(), String
     Ok(())
 }
 
-/// O8: one leader per leader epoch, ever. `known` is who led in each.
+/// O8: checks that no leader epoch ever has two leaders. `leaders` records the leading node by partition and
+/// epoch.
 pub fn one_leader_per_epoch(
     topic: &str,
     key: PartitionKey,
@@ -103,13 +109,14 @@ pub fn one_leader_per_epoch(
     Ok(())
 }
 
-/// O9: ISR and ELR are replicas and disjoint; a full ISR leaves nobody in the ELR; the leader is in sync.
+/// O9: checks that the ISR and ELR are disjoint subsets of the replicas, that the ELR is empty if the ISR has
+/// at least `min_isr` members, and that the leader is in the ISR.
 pub fn isr_is_sound(topic: &str, state: &PartitionState, min_isr: usize) -> Result<(), String> {
     let PartitionState { replicas, isr, elr, leader, .. } = state;
     let is_replica = |member| replicas.contains(member);
     let wrong = |what: &str| Err(format!("{topic}: {what}: {state:?}"));
     if !isr.iter().all(is_replica) || !elr.iter().all(is_replica) {
-        return wrong("ISR and ELR hold more than the replicas");
+        return wrong("the ISR or ELR contains a non-replica");
     }
     if isr.iter().any(|member| elr.contains(member)) {
         return wrong("ISR and ELR overlap");
@@ -123,7 +130,7 @@ pub fn isr_is_sound(topic: &str, state: &PartitionState, min_isr: usize) -> Resu
     }
 }
 
-/// O9: no log in the ISR has failed, and no broker in it is fenced.
+/// O9: checks that no ISR member has a failed log or is fenced.
 pub fn isr_can_serve(
     topic: &str,
     image: &MetadataImage,
@@ -132,7 +139,7 @@ pub fn isr_can_serve(
 ) -> Result<(), String> {
     let is_fenced =
         |broker: BrokerId| image.broker(broker).is_none_or(|known| known.state == BrokerState::Fenced);
-    // The only node of a cluster stays in its ISRs while it registers again.
+    // The only node of a cluster stays in its ISRs while it re-registers.
     let is_alone = state.isr.len() == 1;
     match state.isr.iter().find(|broker| image.is_failed(id, **broker) || (is_fenced(**broker) && !is_alone))
     {
@@ -141,20 +148,24 @@ pub fn isr_can_serve(
     }
 }
 
-/// O44: a follower's log holds what the follower tells its leader, on the device if acks wait for that.
+/// O44: checks that a follower has all the records that it reports to its leader. If `is_durable`, the records
+/// must also be flushed.
 pub fn follower_holds_what_it_tells(topic: &str, view: &ReplicaView, is_durable: bool) -> Result<(), String> {
     let held = if is_durable { view.flushed.max(view.start) } else { view.end };
     match view.vouches_for {
         Some(told) if told > held => {
-            Err(format!("{topic}: node {} vouches for {told}, and holds {held}", view.node))
+            Err(format!("{topic}: node {} reports end offset {told}, but has only {held}", view.node))
         }
         _ => Ok(()),
     }
 }
 
-/// O10: a leader that is not deposed, and whose ISR is large enough for a commit, waits for every replica that the
-/// controller takes for complete (PR-05). One that has been answered by a controller knows more than `state` where that
-/// controller is gone and no other node has applied as much yet.
+/// O10: checks that the current leader waits for every ISR and ELR member in `state` before it commits, because
+/// the controller considers those replicas complete (PR-05).
+///
+/// Skips a leader whose ISR is too small to commit. Also skips a leader whose partition epoch is newer than
+/// `state`, which happens if a controller replied to the leader and failed before any other node applied the
+/// change.
 pub fn leader_waits_for_all(
     topic: &str,
     view: &ReplicaView,
@@ -168,12 +179,12 @@ pub fn leader_waits_for_all(
     let complete = state.isr.iter().chain(&state.elr);
     if let Some(forgotten) = complete.into_iter().find(|member| !view.maximal_isr.contains(member)) {
         let (node, known) = (view.node, &view.maximal_isr);
-        return Err(format!("{topic}: {node} leads with {known:?} and forgets {forgotten}: {state:?}"));
+        return Err(format!("{topic}: {node} leads with {known:?} and omits {forgotten}: {state:?}"));
     }
     Ok(())
 }
 
-/// O7: whoever is in ISR or ELR holds everything that is committed.
+/// O7: checks that a member of the ISR or ELR has all committed records.
 pub fn member_is_complete(topic: &str, view: &ReplicaView, committed: i64) -> Result<(), String> {
     if view.end < committed {
         return Err(format!(
@@ -184,8 +195,8 @@ pub fn member_is_complete(topic: &str, view: &ReplicaView, committed: i64) -> Re
     Ok(())
 }
 
-/// O6: where two logs hold a batch of the same offset and epoch, it and everything before it is the same in both; and
-/// whatever both count as committed is the same.
+/// O6: checks the log matching property. If two logs contain a batch with the same offset and leader epoch,
+/// they are identical up to and including that batch. They are also identical below both high watermarks.
 pub fn logs_match(
     topic: &str,
     one: (&ReplicaView, &LogDump),
@@ -211,8 +222,8 @@ pub fn logs_match(
     Ok(())
 }
 
-/// O11: the epoch index is in order and says of every batch in the log what the batch says. The log of a stalled disk may
-/// still begin before the replica's start.
+/// O11: checks that the replica's leader epoch index is sorted and agrees with the epoch of every batch in the
+/// log. On a stalled disk the log may still start before the replica's start offset.
 pub fn epochs_match_scan(topic: &str, node: i32, replica: &Replica, dump: &LogDump) -> Result<(), String> {
     let epochs = replica.epochs();
     let entries = epochs.entries();
@@ -221,7 +232,7 @@ pub fn epochs_match_scan(topic: &str, node: i32, replica: &Replica, dump: &LogDu
     if !rises {
         return Err(format!("{topic}: node {node}'s epoch index is out of order: {entries:?}"));
     }
-    // The epochs of cold records come with the border.
+    // The leader epochs of tiered records are known only from the producer snapshot.
     let known_from = if replica.border_end().is_some() { replica.log_start() } else { replica.local_start() };
     let start = known_from.max(highwater_core::ids::Offset(dump.start));
     for batch in dump.batches.iter().filter(|batch| batch.header.next_offset() > start) {
@@ -229,7 +240,7 @@ pub fn epochs_match_scan(topic: &str, node: i32, replica: &Replica, dump: &LogDu
         let known = epochs.epoch_of(offset);
         if known != Some(batch.header.leader_epoch) {
             return Err(format!(
-                "{topic}: node {node} takes the batch at offset {offset} for one of epoch {known:?}, and it is of {}",
+                "{topic}: node {node} indexes the batch at offset {offset} under epoch {known:?}, but the batch has epoch {}",
                 batch.header.leader_epoch
             ));
         }
@@ -278,7 +289,7 @@ mod tests {
         let deposed = ReplicaView { leads_in: Some(2), ..leads(&[1]) };
         assert!(leader_waits_for_all("t", &deposed, &state(&[1, 2]), 2).is_ok());
         let newer = ReplicaView { partition_epoch: PartitionEpoch(1), ..leads(&[1]) };
-        assert!(leader_waits_for_all("t", &newer, &state(&[1, 2]), 2).is_ok(), "told by an answer");
+        assert!(leader_waits_for_all("t", &newer, &state(&[1, 2]), 2).is_ok(), "the leader has newer state from an answer of the controller");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Oracles over share groups: who had which record, how often, and what became of it (O32 to O35).
+//! Oracles for share groups (O32 to O35): which member acquired each record, how often, and with what outcome.
 //!
-//! Each looks at what members saw, not into the brokers. Requests take time, so two events have an order only where one was
-//! answered before the other was sent.
+//! These oracles use only what members observed, not the brokers' internal state. Requests take time, so two
+//! events are ordered only if the response to one arrived before the request for the other was sent.
 
 use highwater_core::ids::{Offset, Token, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
@@ -12,56 +12,58 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
-/// A record's place.
+/// The partition and offset that identify a record.
 pub type Place = (TopicPartition, Offset);
 
-/// `share.delivery.count.limit`, unless somebody changes it.
+/// The default of `share.delivery.count.limit`.
 const DELIVERIES_MAX: i16 = 5;
 
-/// How long a deposed leader may go unnoticed by the harness.
+/// The maximum time for which the simulator may still regard a deposed leader as the leader.
 const UNNOTICED_MAX: Duration = Duration::from_secs(1);
 
-/// The process that led a partition, and in which epoch.
+/// One process's leadership of a partition in one leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reign {
-    /// The broker.
+    /// The leader's broker id.
     pub leader: i32,
     pub epoch: i32,
-    /// The process.
+    /// Identifies the leader's process, to distinguish restarts of the same broker.
     pub incarnation: [u8; 8],
 }
 
 impl Reign {
-    /// The same with the number of who has answered: a process, or one cell of it.
+    /// Returns this term with `number` as its incarnation. The number identifies the responding process, or one
+    /// cell of that process.
     #[must_use]
     pub const fn by(self, number: u64) -> Self {
         Self { incarnation: number.to_be_bytes(), ..self }
     }
 }
 
-/// A request and its answer.
+/// The participants and timing of one request and response between a share group member and a broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Exchange {
-    /// Who asked.
+    /// The member that sent the request.
     pub member: usize,
-    /// Who answered.
+    /// The id of the broker that responded.
     pub broker: i32,
-    /// When the request left.
+    /// The time at which the member sent the request.
     pub sent: Instant,
-    /// When the answer came.
+    /// The time at which the member received the response.
     pub received: Instant,
-    /// Who led the partition when the request left, as far as anybody had seen.
+    /// The partition's latest observed leader term when the request was sent, if any.
     pub reign: Option<Reign>,
 }
 
 impl Exchange {
-    /// Who led, if that is the broker that answered.
+    /// Returns the partition's leader term at the time of the request, if the responding broker was that
+    /// leader.
     pub(crate) fn ruler(&self) -> Option<Reign> {
         self.reign.filter(|reign| reign.leader == self.broker)
     }
 }
 
-/// A member that says something to a broker, and when.
+/// Identifies an acknowledgement request by member, broker id and send time.
 pub type Statement = (usize, i32, Instant);
 
 impl Exchange {
@@ -70,31 +72,33 @@ impl Exchange {
     }
 }
 
-/// How a member finished with a record.
+/// The final acknowledgement that a share group member gives a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The work is done.
+    /// The member processed the record successfully.
     Accepted,
-    /// The work cannot be done.
+    /// The member rejected the record as unprocessable.
     Rejected,
 }
 
-/// What is known of one record.
+/// The deliveries and acknowledgements of one record, as the share group's members observed them.
 #[derive(Clone, Debug, Default)]
 struct Shared {
     deliveries: Vec<(Exchange, i16)>,
     finished: Option<(Verdict, Instant)>,
-    /// Who has said that it is finished, and was not told whether that counts, or not yet.
+    /// The requests that accept or reject the record and have an unknown outcome, because the response is
+    /// pending or was lost.
     finishing: SortedSet<Statement>,
-    /// How often a member gave it back untried: such a delivery does not count.
+    /// How often a member returned the record without an attempt to process it. Such deliveries do not raise
+    /// the delivery count.
     returns: i16,
 }
 
-/// What a group's members had, and what became of it.
+/// The history of the records delivered to one share group's members, and of their acknowledgements.
 #[derive(Debug)]
 pub struct Ledger {
     records: SortedMap<Place, Shared>,
-    /// How often a record is delivered at most.
+    /// The group's delivery count limit.
     deliveries_max: i16,
 }
 
@@ -105,33 +109,35 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// The ledger of a group that delivers a record so often at most.
+    /// Creates an empty history for a group whose delivery count limit is `deliveries_max`.
     pub const fn new(deliveries_max: i16) -> Self {
         Self { records: SortedMap::new(), deliveries_max }
     }
 
-    /// The records that members have rejected. Without dead letters that is their end.
+    /// Returns the records that members have rejected. Without a dead-letter queue, rejection is a record's
+    /// final state.
     pub fn rejected(&self) -> SortedSet<Place> {
         let is_rejected = |shared: &Shared| matches!(shared.finished, Some((Verdict::Rejected, _)));
         self.records.iter().filter(|(_, shared)| is_rejected(shared)).map(|(at, _)| *at).collect()
     }
 
-    /// A power cut took what the policy lets it take: nothing is promised any more.
+    /// Clears the history, after a power loss that the durability policy allows to lose acknowledged state.
     pub fn clear(&mut self) {
         self.records.clear();
     }
 
-    /// Whether a member ever had a record.
+    /// Whether the record was ever delivered to a member.
     pub fn was_delivered(&self, at: Place) -> bool {
         self.records.get(&at).is_some_and(|shared| !shared.deliveries.is_empty())
     }
 
-    /// How many records members have finished with.
+    /// Returns the number of records with a confirmed acceptance or rejection.
     pub fn finished(&self) -> usize {
         self.records.values().filter(|shared| shared.finished.is_some()).count()
     }
 
-    /// A member gets a record, for the `count`-th time if its leader is right.
+    /// Records that a member received a record with the delivery count `count`, and checks O33 and O34. An
+    /// error contains the oracle's code and a description.
     pub fn delivered(
         &mut self,
         (partition, offset): Place,
@@ -149,23 +155,26 @@ impl Ledger {
         verdict
     }
 
-    /// A member is about to say that it has finished with a record.
+    /// Records that a member is about to send an acknowledgement that accepts or rejects the record.
     pub fn finishes(&mut self, at: Place, by: Statement) {
         self.records.entry(at).or_default().finishing.insert(by);
     }
 
-    /// A member is about to give a record back untried.
+    /// Records that a member is about to return the record without having attempted to process it.
     pub fn returns(&mut self, at: Place) {
         self.records.entry(at).or_default().returns += 1;
     }
 
-    /// A broker has refused what a member said.
+    /// Records that a broker rejected a member's acknowledgement of the record.
     pub fn refused(&mut self, at: Place, by: &Exchange) {
         self.records.entry(at).or_default().finishing.remove(&by.statement());
     }
 
-    /// O32: a broker has confirmed what a member said of a record that it had since `since`. Nobody else can have had it
-    /// from the same broker meanwhile. Once a record is finished, a member may say anything of it, as with Apache Kafka.
+    /// Records that a broker confirmed a member's acknowledgement of a record. `outcome` is `None` if the
+    /// acknowledgement neither accepts nor rejects the record.
+    ///
+    /// O32: checks that the same broker did not deliver the record to another member since `acquired_at`. As in
+    /// Apache Kafka, any acknowledgement of an already finished record is allowed.
     pub fn confirmed(
         &mut self,
         (partition, offset): Place,
@@ -188,15 +197,15 @@ impl Ledger {
         };
         match shared.deliveries.iter().find(|(other, _)| is_within(other)) {
             Some((other, _)) if !is_finished && !is_given_up => Err(format!(
-                "members {} and {} had offset {offset} of broker {} at the same time",
+                "members {} and {} held offset {offset} of broker {} at the same time",
                 by.member, other.member, by.broker
             )),
             _ => Ok(()),
         }
     }
 
-    /// O35: of these records, the first that is neither done nor among the dead letters. One that a member gave up must be
-    /// among them.
+    /// O35: returns the first of `offsets` whose record is neither accepted (or possibly so) nor in
+    /// `dead_letters`. A record that a member rejected must be in `dead_letters`.
     pub fn unfinished(
         &self,
         partition: TopicPartition,
@@ -215,11 +224,11 @@ impl Ledger {
     }
 }
 
-/// O34: what a member has finished with comes to nobody again.
+/// O34: checks that the current leader does not redeliver a record that a member has accepted or rejected.
 fn stays_finished(offset: Offset, shared: &Shared, by: &Exchange) -> Result<(), String> {
     match shared.finished {
         Some((verdict, at)) if by.ruler().is_some() && at + UNNOTICED_MAX <= by.sent => Err(format!(
-            "broker {} hands out offset {offset} to member {}, and it was {verdict:?} {} ms before",
+            "broker {} delivers offset {offset} to member {}, but the record was {verdict:?} {} ms before",
             by.broker,
             by.member,
             by.sent.since(at).as_millis()
@@ -228,7 +237,8 @@ fn stays_finished(offset: Offset, shared: &Shared, by: &Exchange) -> Result<(), 
     }
 }
 
-/// O33: as long as one process leads, each delivery of a record has a higher number than the one before, up to the limit.
+/// O33: checks that a record's delivery count is within the limit, and increases with each delivery within one
+/// leader term.
 fn count_rises(
     offset: Offset,
     (earlier, returns): (&[(Exchange, i16)], i16),
@@ -236,19 +246,19 @@ fn count_rises(
     (count, deliveries_max): (i16, i16),
 ) -> Result<(), String> {
     if !(1..=deliveries_max).contains(&count) {
-        return Err(format!("offset {offset} is delivered for the {count}. time of {deliveries_max}"));
+        return Err(format!("offset {offset} has delivery count {count}, but the limit is {deliveries_max}"));
     }
     let is_before = |other: &Exchange| {
         other.ruler().is_some() && other.ruler() == by.ruler() && other.received <= by.sent
     };
     match earlier.iter().find(|(other, had)| is_before(other) && *had - returns >= count) {
-        Some((_, had)) => Err(format!("offset {offset} was delivered {had} times, and now {count} times")),
+        Some((_, had)) => Err(format!("offset {offset} had delivery count {had}, and now has {count}")),
         None => Ok(()),
     }
 }
 
-/// O47: how many records members get who take everything, if the next leader of a partition begins with this state. `batches`
-/// has the first and last offset of each.
+/// For O47: returns how many records members could acquire, without any limits, from a new leader that loads
+/// `state`. `batches` lists the first and last offset of each batch in the log.
 pub fn left_to_members(state: &StoredState, log_start: Offset, batches: Vec<(Offset, Offset)>) -> i64 {
     let settings =
         ShareSettings { locks_max: usize::MAX, deliveries_max: u16::MAX, ..ShareSettings::default() };
@@ -277,7 +287,8 @@ mod tests {
         Some(Reign { leader: 1, epoch, incarnation: [0; 8] })
     }
 
-    /// Member by member, each second one request.
+    /// Builds an exchange between `member` and broker 1 that starts `second` seconds after `start` and lasts 5
+    /// ms.
     fn exchange(member: usize, start: Instant, second: u64, epoch: i32) -> Exchange {
         let sent = start + Duration::from_secs(second);
         Exchange { member, broker: 1, sent, received: sent + Duration::from_millis(5), reign: reign(epoch) }
@@ -289,7 +300,7 @@ mod tests {
         let [first, second, third] = [(1, 0), (2, 1), (1, 2)].map(|(who, at)| exchange(who, start, at, 3));
         assert_eq!(ledger.delivered(AT, first, 1), Ok(()));
         assert_eq!(ledger.delivered(AT, second, 2), Ok(()));
-        assert!(ledger.confirmed(AT, first.received, third, None).is_err(), "the other one has it, too");
+        assert!(ledger.confirmed(AT, first.received, third, None).is_err(), "another member acquired the record");
         assert_eq!(ledger.confirmed(AT, second.received, exchange(2, start, 3, 3), None), Ok(()));
     }
 
@@ -302,10 +313,10 @@ mod tests {
         assert_eq!(ledger.confirmed(AT, first.received, said, Some(Verdict::Accepted)), Ok(()));
         let deposed = Exchange { broker: 2, ..exchange(2, start, 3, 3) };
         assert_eq!(ledger.delivered(AT, deposed, 1), Ok(()), "a broker may not know that it was deposed");
-        let again = ledger.delivered(AT, exchange(2, start, 4, 4), 2).expect_err("it was done");
+        let again = ledger.delivered(AT, exchange(2, start, 4, 4), 2).expect_err("the record was accepted");
         assert_eq!(again.0, "O34");
         let late = ledger.confirmed(AT, start, exchange(2, start, 5, 4), Some(Verdict::Rejected));
-        assert_eq!(late, Ok(()), "nobody cares");
+        assert_eq!(late, Ok(()), "any acknowledgement of a finished record is allowed");
     }
 
     #[test]
@@ -315,11 +326,11 @@ mod tests {
         assert_eq!(
             ledger.delivered(AT, exchange(1, start, 1, 4), 1),
             Ok(()),
-            "the next leader may know less"
+            "the next leader may have a lower count"
         );
-        let same = ledger.delivered(AT, exchange(1, start, 2, 4), 1).expect_err("it was delivered before");
+        let same = ledger.delivered(AT, exchange(1, start, 2, 4), 1).expect_err("the count must increase");
         assert_eq!(same.0, "O33");
-        let often = ledger.delivered(AT, exchange(1, start, 3, 4), 6).expect_err("that is too often");
+        let often = ledger.delivered(AT, exchange(1, start, 3, 4), 6).expect_err("the count exceeds the limit");
         assert_eq!(often.0, "O33");
     }
 
@@ -328,12 +339,13 @@ mod tests {
         let (start, mut ledger) = (Instant::ZERO, Ledger::default());
         let said = exchange(1, start, 1, 3);
         assert_eq!(ledger.confirmed(AT, start, said, Some(Verdict::Rejected)), Ok(()));
-        // What the member says of it later, elsewhere, takes nothing back.
+        // A broker's rejection of one acknowledgement does not cancel an acknowledgement pending at another
+        // broker.
         ledger.finishes((AT.0, Offset(8)), (1, 2, start));
         ledger.refused((AT.0, Offset(8)), &said);
         let (letters, both) = (SortedSet::new(), [Offset(7), Offset(8)]);
         assert_eq!(ledger.unfinished(AT.0, both, &letters), Some(Offset(7)));
         assert_eq!(ledger.unfinished(AT.0, both, &SortedSet::from([AT])), None);
-        assert_eq!(ledger.unfinished(AT.0, [Offset(9)], &letters), Some(Offset(9)), "nobody ever had it");
+        assert_eq!(ledger.unfinished(AT.0, [Offset(9)], &letters), Some(Offset(9)), "the record was never delivered");
     }
 }

@@ -1,29 +1,31 @@
-//! What can go wrong with a disk while it runs.
+//! The faults that can be injected into a running simulated disk.
 
-/// How often what goes wrong, in thousandths of the operations. All zero by default.
+/// The fault settings of a simulated disk. Rates are in permille of operations. The default injects no faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskFaults {
-    /// An append writes a part and fails.
+    /// The probability, in permille, that an append writes only a prefix and fails.
     pub append_error_permille: u32,
-    /// A sync fails and drops what was unsynced.
+    /// The probability, in permille, that a sync fails and drops the unsynced writes.
     pub sync_error_permille: u32,
-    /// A read gives one wrong bit (the file stays good).
+    /// The probability, in permille, that a read returns one flipped bit. The file stays intact.
     pub read_flip_permille: u32,
-    /// An append or sync answers later.
+    /// The probability, in permille, that an append or sync completes asynchronously.
     pub slow_permille: u32,
-    /// Slow operations do not end until this is lifted.
+    /// While `true`, asynchronous operations do not complete.
     pub is_stalled: bool,
-    /// How many bytes of file contents there is room for.
+    /// The disk's capacity for file contents, or `None` for unlimited.
     pub capacity_bytes: Option<u64>,
-    /// The directories that there are when this is injected cannot be renamed, as on overlayfs those of an image.
+    /// Whether renaming fails for the directories that exist at injection time, as it does for a container
+    /// image's directories on overlayfs.
     pub dirs_keep_names: bool,
 }
 
-/// The free room of a low disk: far below the default of `highwater.disk.free.bytes.min`, and far above all spare room.
+/// The free space that a disk reports when it is set to be low: far below the default of
+/// `highwater.disk.free.bytes.min`, and far above all the spare space that a node reserves.
 pub(super) const LOW_ROOM_BYTES: u64 = 100 << 20;
 
 impl DiskFaults {
-    /// Whether a log on this disk may fail.
+    /// Whether these faults can cause a log on the disk to fail.
     pub(super) const fn may_fail_logs(&self) -> bool {
         self.append_error_permille > 0
             || self.sync_error_permille > 0

@@ -1,26 +1,28 @@
-//! A file: what reads see, what is on the device, and the unsynced changes between the two.
+//! A simulated file: its page cache, its contents on the device, and the unsynced changes between the two.
 
 use super::state::Rng;
 
-/// A change that has not been synced.
+/// A write or truncation of a file that has not been synced.
 #[derive(Clone, Debug)]
 enum Change {
     Write { at: usize, bytes: Vec<u8> },
     Cut { len: usize },
 }
 
+/// The contents of a simulated file, in the page cache and on the device.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     cache: Vec<u8>,
     device: Vec<u8>,
     unsynced: Vec<Change>,
-    /// Up to here there is room for it.
+    /// The file length up to which space is preallocated.
     reserved: usize,
-    /// Places that have changed on the device since the pages were read.
+    /// The byte positions that are corrupted on the device but still intact in the page cache.
     rotten: Vec<usize>,
 }
 
-/// The units in which a device writes, one of which a power cut respects.
+/// The possible sizes, in bytes, of the device's atomic write unit. Each power loss picks one of them for
+/// tearing a file's writes.
 const SECTORS: [usize; 2] = [512, 4096];
 
 impl Inode {
@@ -28,12 +30,12 @@ impl Inode {
         self.cache.len()
     }
 
-    /// What reads see.
+    /// Returns the file's contents in the page cache, which is what reads see.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.cache
     }
 
-    /// How much room it takes.
+    /// Returns the disk space that the file occupies in bytes, including preallocated space.
     pub(super) fn allocated(&self) -> usize {
         self.cache.len().max(self.reserved)
     }
@@ -71,12 +73,14 @@ impl Inode {
         }
     }
 
-    /// The kernel marks the pages clean although nothing was written. The length is no page: it stays to be written.
+    /// Simulates a failed sync, after which the kernel marks the dirty pages clean without having written them.
+    /// Unsynced writes are dropped; truncations change only metadata and stay pending.
     pub(super) fn fail_sync(&mut self) {
         self.unsynced.retain(|change| matches!(change, Change::Cut { .. }));
     }
 
-    /// Each unsynced change survives, is lost, or survives in some sectors only, independently of the others.
+    /// Simulates a power loss. Each unsynced change independently survives, is lost, or survives in only some
+    /// sectors.
     pub(super) fn lose_power(&mut self, rng: &mut Rng) {
         let sector = SECTORS[rng.below(2) as usize];
         for change in std::mem::take(&mut self.unsynced) {
@@ -90,7 +94,8 @@ impl Inode {
         self.cache = self.device.clone();
     }
 
-    /// Rots one bit on the device. The byte that it holds there now; none beyond the end.
+    /// Flips one bit on the device but not in the page cache. Returns the corrupted byte, or `None` if
+    /// `position` is beyond the end of the file on the device.
     pub(super) fn rot(&mut self, at: usize, bit: u32) -> Option<u8> {
         let byte = self.device.get_mut(at)?;
         *byte ^= 1 << bit;
@@ -98,12 +103,12 @@ impl Inode {
         Some(*byte)
     }
 
-    /// What the device holds in a place.
+    /// Returns the byte at `position` on the device, or `None` beyond the end of the file.
     pub(super) fn on_device(&self, at: usize) -> Option<u8> {
         self.device.get(at).copied()
     }
 
-    /// The pages whose bytes have changed on the device are read from there again.
+    /// Reloads the corrupted bytes from the device into the page cache, so that reads see the corruption.
     pub(super) fn evict(&mut self) {
         for at in std::mem::take(&mut self.rotten) {
             if let (Some(seen), Some(byte)) = (self.cache.get_mut(at), self.device.get(at)) {
@@ -112,7 +117,7 @@ impl Inode {
         }
     }
 
-    /// Rots one bit, on the device and in the cache.
+    /// Flips one bit both on the device and in the page cache.
     pub(super) fn flip(&mut self, at: usize, bit: u32) {
         for bytes in [&mut self.cache, &mut self.device] {
             if let Some(byte) = bytes.get_mut(at) {
@@ -129,6 +134,7 @@ fn put(to: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     to[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
+/// Applies a torn write: each sector of `bytes` reaches `target` with a probability of one half.
 fn tear(to: &mut Vec<u8>, at: usize, bytes: &[u8], sector: usize, rng: &mut Rng) {
     let mut from = 0;
     while from < bytes.len() {

@@ -1,15 +1,16 @@
-//! A disk that behaves as badly as the contract of [`highwater_broker::storage::disk`] allows, from a seed.
+//! A simulated disk that misbehaves as much as the contract of [`highwater_broker::storage::disk`] allows,
+//! driven by a seed.
 //!
-//! Every file has what reads see (the page cache) and what is on the device; between them lies a journal of
-//! unsynced writes. Directories have the same: names that are seen and names that are durable. A
-//! [`SimDisk::power_cut`] applies any subset of what was unsynced, writes torn at a sector; a
-//! [`SimDisk::kill`] loses nothing, as when only the process dies.
+//! Each file has a page cache, which reads see, the contents on the device, and a journal of the unsynced
+//! writes that separate the two. Likewise, each directory has visible entries and durable entries. A
+//! [`SimDisk::power_cut`] applies a random subset of the unsynced changes, and may tear writes at sector
+//! boundaries. A [`SimDisk::kill`] simulates a process crash and loses nothing.
 //!
 //! ```text
 //! write ──> cache ──┬── sync ok ──> device          power cut: each unsynced write survives, is torn or is lost
 //!                   └── sync error: the writes are dropped, reads still see them (ST-01)
 //! ```
-//! The disk draws only from its own generator, so that a run depends on its seed and its calls alone.
+//! The disk has its own random generator, so its behaviour depends only on its seed and the calls made to it.
 
 mod faults;
 mod file;

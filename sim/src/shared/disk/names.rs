@@ -1,15 +1,16 @@
-//! The names in a directory: what processes see, and what a power cut leaves.
+//! A simulated directory: the entries that processes see, and the entries that survive a power loss.
 
 use super::state::Rng;
 use highwater_core::sorted::SortedMap;
 
+/// The file or directory that a directory entry refers to, by inode number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Node {
     File(u64),
     Dir(u64),
 }
 
-/// A change of names that has not been synced. A rename is one change: it is never half done.
+/// A change to a directory's entries that has not been synced. Each change, including a rename, is atomic.
 #[derive(Clone, Debug)]
 pub(super) enum NameChange {
     Add(String, Node),

@@ -1,4 +1,4 @@
-//! The machine's disk: files, names, faults, and what survives what.
+//! `SimDisk`, the disk of one simulated machine: its files, directories, fault injection and crash behaviour.
 
 use super::faults::{DiskFaults, LOW_ROOM_BYTES};
 use super::file::Inode;
@@ -14,7 +14,7 @@ use std::io::{self, IoSlice};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-/// The disk's own draws.
+/// The simulated disk's own random number generator.
 #[derive(Clone, Debug)]
 pub(super) struct Rng(SplitMix64);
 
@@ -23,31 +23,32 @@ impl Rng {
         self.0.next_u64() % n
     }
 
-    /// Draws nothing for a fault that is switched off, so that switching it on changes nothing before it.
+    /// Returns `true` with a probability of `permille` / 1000. A rate of 0 consumes no random number, so a
+    /// disabled fault does not shift the random sequence.
     fn happens(&mut self, permille: u32) -> bool {
         permille > 0 && self.below(1000) < u64::from(permille)
     }
 }
 
-/// A kind of disk operation.
+/// A kind of disk operation that changes the disk's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Bytes are written, reserved or cut off.
+    /// Writes to, preallocates or truncates a file.
     Write,
-    /// A file or directory is synced.
+    /// Syncs a file or directory.
     Sync,
-    /// A file or directory comes into being or gets another name.
+    /// Creates or renames a file or directory.
     Name,
-    /// A file or directory is removed.
+    /// Removes a file or directory.
     Remove,
 }
 
 impl Operation {
-    /// All there are.
+    /// All kinds of disk operation.
     pub const ALL: [Self; 4] = [Self::Write, Self::Sync, Self::Name, Self::Remove];
 }
 
-/// What is on the machine's disk and in its page cache.
+/// The files and directories of a simulated machine, both on the device and in the page cache.
 #[derive(Clone, Debug)]
 struct Contents {
     inodes: SortedMap<u64, Inode>,
@@ -58,24 +59,27 @@ struct Contents {
 
 const ROOT: u64 = 0;
 
-/// The directory of the metadata log.
+/// The directory of the metadata log. Appends to its files always complete synchronously.
 const PROMPT_DIR: &str = "__cluster_metadata-0";
 
+/// The state of a simulated disk, which the `SimDisk` handles of all incarnations share.
 #[derive(Debug)]
 struct State {
     rng: Rng,
     faults: DiskFaults,
-    /// It reports little free room, and still takes every write.
+    /// Whether the disk reports little free space. Writes still succeed.
     is_low: bool,
-    /// A log may have failed in this incarnation because of the disk.
+    /// Whether faults that can make a log fail were active at any time in this incarnation.
     is_excuse: bool,
-    /// The newest directory of those that cannot be renamed.
+    /// Directories with an inode number up to this one cannot be renamed.
     image_dir_last: u64,
     contents: Contents,
-    /// The contents at the freeze, which are what the next incarnation finds.
+    /// The disk's contents at the freeze point, which the next incarnation starts from. `None` until the disk
+    /// freezes.
     frozen: Option<Box<Contents>>,
     freeze_at: Option<u64>,
-    /// Freezes with the last of so many operations of one kind.
+    /// A scheduled freeze: the kind of operation that triggers it, and how many operations of that kind to skip
+    /// first.
     freeze_with: Option<(Operation, u64)>,
     ops: u64,
     incarnation: u64,
@@ -85,7 +89,8 @@ struct State {
     locks: SortedMap<String, u64>,
 }
 
-/// A place of a file where the device holds something else than was written.
+/// Identifies a byte of a file that was corrupted on the device, so that `SimDisk::has_corruption` can check
+/// whether it is still corrupt.
 #[derive(Clone, Debug)]
 pub struct Damage {
     path: PathBuf,
@@ -94,7 +99,7 @@ pub struct Damage {
     byte: u8,
 }
 
-/// The disk of one simulated machine, as one incarnation of its node sees it.
+/// A handle to the disk of one simulated machine, valid for one incarnation of its node.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
@@ -102,7 +107,7 @@ pub struct SimDisk {
 }
 
 impl SimDisk {
-    /// An empty disk. Everything random about it follows from the seed.
+    /// Creates an empty disk whose random behaviour is determined by `seed`.
     pub fn new(seed: u64) -> Self {
         let dirs = SortedMap::from([(ROOT, Dir::default())]);
         let state = State {
@@ -130,7 +135,7 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)), incarnation: 0 }
     }
 
-    /// Sets what goes wrong from now on.
+    /// Replaces the disk's fault settings.
     pub fn inject(&self, faults: DiskFaults) {
         let mut state = self.state();
         state.is_excuse |= faults.may_fail_logs();
@@ -138,64 +143,69 @@ impl SimDisk {
         state.faults = faults;
     }
 
-    /// From now on it reports less free room than `highwater.disk.free.bytes.min` asks for, or all that it has.
+    /// Sets whether the disk reports less free space than `highwater.disk.free.bytes.min`, instead of its
+    /// actual free space.
     pub fn set_low(&self, is_low: bool) {
         self.state().is_low = is_low;
     }
 
-    /// How many operations that change something there were.
+    /// Returns the number of state-changing operations performed so far.
     pub fn ops(&self) -> u64 {
         self.state().ops
     }
 
-    /// How many bytes of file contents there are.
+    /// Returns the number of bytes that files occupy on the disk.
     pub fn used_bytes(&self) -> u64 {
         self.state().contents.used() as u64
     }
 
-    /// Freezes after `ops` more operations: those that follow answer `Done`, and this incarnation sees their
-    /// effects, but the next one finds the disk as it was. So a crash falls between any two operations.
+    /// Freezes the disk after `op_count` more operations. This incarnation still sees the effects of later
+    /// operations, but the next incarnation starts from the contents at the freeze. Tests use this to place a
+    /// crash between any two operations.
     pub fn freeze_after(&self, ops: u64) {
         let mut state = self.state();
         state.freeze_at = Some(state.ops + ops);
         state.freeze_if_due();
     }
 
-    /// As [`SimDisk::freeze_after`], right behind the next operation of a kind, or behind that after `more` others.
+    /// Like [`SimDisk::freeze_after`], but freezes right after an operation of the given kind, once
+    /// `skip_count` operations of that kind have passed.
     pub fn freeze_with(&self, operation: Operation, more: u64) {
         self.state().freeze_with = Some((operation, more));
     }
 
-    /// A freeze that has not come yet does not come.
+    /// Cancels any freeze that is scheduled but has not happened yet.
     pub fn freeze_never(&self) {
         let mut state = self.state();
         (state.freeze_at, state.freeze_with) = (None, None);
     }
 
-    /// Whether the freeze has come.
+    /// Whether the disk has reached the freeze point, after which changes no longer reach the next incarnation.
     pub fn is_frozen(&self) -> bool {
         self.state().frozen.is_some()
     }
 
-    /// Whether operations may fail.
+    /// Whether append or sync errors are currently being injected.
     pub fn is_failing(&self) -> bool {
         let state = self.state();
         state.faults.append_error_permille > 0 || state.faults.sync_error_permille > 0
     }
 
-    /// Whether a log may have failed in this incarnation because of the disk.
+    /// Whether faults that can make a log fail were active at any time in this incarnation. If so, the oracles
+    /// tolerate failed logs.
     pub fn excuses_failed_logs(&self) -> bool {
         self.state().is_excuse
     }
 
-    /// The process dies and its page cache stays. Answers the disk for its next incarnation; through this one
-    /// nothing is changed any more.
+    /// Simulates a process crash, which the page cache survives. Returns the handle for the next incarnation;
+    /// changes through the old handle no longer have any effect.
     #[must_use]
     pub fn kill(&self) -> Self {
         self.next_incarnation(|_| {})
     }
 
-    /// The machine goes down: of what was not synced any part may be lost.
+    /// Simulates a power loss, in which any unsynced change may be lost. Returns the handle for the next
+    /// incarnation.
     #[must_use]
     pub fn power_cut(&self) -> Self {
         self.next_incarnation(|state| {
@@ -221,7 +231,7 @@ impl SimDisk {
         Self { state: self.state.clone(), incarnation: state.incarnation }
     }
 
-    /// Rots one bit of a file on the device. Its pages stay good in memory until the process ends.
+    /// Flips one bit of a file on the device. The page cache keeps the intact byte until the process ends.
     pub fn rot(&self, path: &Path, at: u64, bit: u32) -> io::Result<Damage> {
         let mut state = self.state();
         let (inode, at) = (state.contents.file(path)?, at as usize);
@@ -229,7 +239,7 @@ impl SimDisk {
         Ok(Damage { path: path.to_owned(), inode, at, byte })
     }
 
-    /// Whether the file of that name is still the damaged one.
+    /// Whether the corrupted file still exists at its path and still has the corrupted byte on the device.
     pub fn has_damage(&self, damage: &Damage) -> bool {
         let contents = &self.state().contents;
         contents.file(&damage.path).is_ok_and(|inode| {
@@ -237,14 +247,15 @@ impl SimDisk {
         })
     }
 
-    /// Copies what reads see of a file into `into`, without any fault. A missing file is empty.
+    /// Copies a file's contents from the page cache into `into`, bypassing fault injection. A missing file
+    /// reads as empty.
     pub fn peek(&self, path: &Path, into: &mut Vec<u8>) {
         let contents = &self.state().contents;
         into.clear();
         into.extend_from_slice(contents.file(path).map_or(&[], |inode| contents.inodes[&inode].bytes()));
     }
 
-    /// Rots one bit of a file, on the device and in memory.
+    /// Flips one bit of a file, both on the device and in the page cache.
     pub fn flip_bit(&self, path: &Path, at: u64, bit: u32) -> io::Result<()> {
         let mut state = self.state();
         let inode = state.contents.file(path)?;
@@ -252,7 +263,8 @@ impl SimDisk {
         Ok(())
     }
 
-    /// The bytes of a volatile file. An incarnation that is over gets some of its own.
+    /// Calls `work` with the contents of the volatile file at `path`. A handle of an ended incarnation gets an
+    /// empty scratch buffer instead.
     pub(super) fn with_volatile<T>(&self, path: &Path, work: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut state = self.state();
         if state.incarnation != self.incarnation {
@@ -265,7 +277,8 @@ impl SimDisk {
         self.state.lock()
     }
 
-    /// The contents to change, or `None` for an incarnation that is over: its operations go nowhere.
+    /// Runs a closure that modifies the disk's state, counts the operation, and freezes the disk if a freeze is
+    /// due. For a handle of an ended incarnation, does nothing and returns `T::default()`.
     fn change<T: Default>(
         &self,
         operation: Operation,
@@ -287,7 +300,7 @@ impl SimDisk {
     }
 
     fn file(&self, path: &Path, inode: u64) -> Arc<dyn DiskFile> {
-        // The controller takes no outcome of an append that comes later.
+        // The controller cannot handle appends that complete asynchronously.
         let is_prompt = path.components().any(|part| part.as_os_str() == PROMPT_DIR);
         Arc::new(SimFile { disk: self.clone(), inode, is_prompt })
     }
@@ -300,7 +313,7 @@ impl State {
         }
     }
 
-    /// How many bytes there is room for.
+    /// Returns the remaining capacity in bytes, or `usize::MAX` if the capacity is unlimited.
     fn room(&self) -> usize {
         let Some(capacity) = self.faults.capacity_bytes else { return usize::MAX };
         usize::try_from(capacity).unwrap_or(usize::MAX).saturating_sub(self.contents.used())
@@ -321,7 +334,8 @@ impl State {
         let inode = self.contents.inode_mut(inode);
         if fails {
             inode.fail_sync();
-            // The oracles excuse what a failed sync loses, so the node is not to report it as damage.
+            // The oracles tolerate data lost in a failed sync. Clear the volatile files, so that the node does
+            // not report the loss as corruption.
             self.contents.volatile.clear();
             return Err(io::Error::other("injected sync error"));
         }
@@ -348,7 +362,8 @@ impl State {
 }
 
 impl Contents {
-    /// How much room those files take that have a name. The others are nobody's, or about to be.
+    /// Returns the bytes allocated to files that have a directory entry. Unlinked files do not count, even if
+    /// they are still open.
     fn used(&self) -> usize {
         let names = self.dirs.values().flat_map(|dir| dir.seen.values());
         let files: SortedSet<u64> =
@@ -413,7 +428,7 @@ impl Contents {
 struct SimFile {
     disk: SimDisk,
     inode: u64,
-    /// Appends are never owed.
+    /// Whether appends always complete at once, instead of sometimes returning `Submitted::Pending`.
     is_prompt: bool,
 }
 
@@ -620,7 +635,8 @@ impl DiskFile for SimFile {
         Ok(n)
     }
 
-    /// Pages come and go: what lies at some places is not in memory, so that whoever can wait does.
+    /// Simulates page cache misses: a fifth of the positions return `None`, which exercises the callers' path
+    /// for uncached reads.
     fn read_cached_at(&self, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
         const COLD_ONE_IN: u64 = 5;
         if (position / 64 + self.inode).is_multiple_of(COLD_ONE_IN) {

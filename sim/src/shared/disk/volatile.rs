@@ -1,6 +1,7 @@
-//! Files that only the page cache keeps ([`Disk::open_volatile`](highwater_broker::storage::disk::Disk::open_volatile)).
+//! Simulated files that exist only in the page cache
+//! ([`Disk::open_volatile`](highwater_broker::storage::disk::Disk::open_volatile)).
 //!
-//! They meet no faults and count as no operation, because nothing waits for them.
+//! Their operations suffer no injected faults and are not counted, because nothing waits for them.
 
 use super::state::SimDisk;
 use highwater_broker::storage::disk::{DiskFile, Submitted};

@@ -1,4 +1,5 @@
-//! The classic protocol, as eager and cooperative consumers speak it (KIP-429), in each version of their subscription.
+//! The client side of the classic group protocol, for eager and cooperative (KIP-429) consumers and every
+//! subscription version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,41 +16,48 @@ use crate::shared::rng::Rng;
 
 const EAGER: &str = "range";
 const COOPERATIVE: &str = "cooperative-sticky";
-/// The newest version of a subscription that exists.
+/// The newest version of `ConsumerProtocolSubscription` that Kafka defines.
 const VERSION_MAX: i16 = 3;
 
+/// The protocol state of a simulated member that uses the classic protocol (JoinGroup, SyncGroup and
+/// Heartbeat).
 #[derive(Debug)]
 pub(super) struct Classic {
-    /// An eager member lets go of everything before it joins. A cooperative one goes on working, and says what it owns.
+    /// Whether the member rebalances cooperatively: it keeps working during a join and reports the partitions
+    /// that it owns. An eager member revokes all partitions before it joins.
     pub(super) is_cooperative: bool,
-    /// The assignors that it offers. All members have the cooperative one, as during an upgrade.
+    /// The assignors that the member offers. Every member offers the cooperative assignor, as during a rolling
+    /// upgrade.
     assignors: &'static [&'static str],
-    /// Above [`VERSION_MAX`] it is a client of the future.
+    /// The version of the member's subscription. A value above [`VERSION_MAX`] simulates a future client.
     version: i16,
     must_join: bool,
-    /// The SyncGroup that follows a join.
+    /// The SyncGroup request to send after a successful join.
     sync: Option<wire::SyncGroupRequest>,
-    /// A slow assignor, or a pause, keeps that back until this moment. Heartbeats go on meanwhile.
+    /// The time until which the member delays its SyncGroup request, to simulate a slow assignor or a pause.
+    /// Heartbeats continue meanwhile.
     stalls_until: Option<Instant>,
-    /// What it had subscribed to when it last joined.
+    /// The topics that the member subscribed to in its last JoinGroup request.
     names: Option<Selection>,
-    /// The metadata by which it has assigned, while it leads.
+    /// The topic metadata from which the member computed the assignment. `None` unless the member is the group
+    /// leader.
     assigned_for: Option<Topics>,
-    /// A static member takes over without a rebalance, even if its subscription is another or its predecessor was to let go of
-    /// something. So its application enforces one in the end.
+    /// Whether the application must still enforce a rebalance after the faults end. Static members need this: a
+    /// static member replaces its predecessor without a rebalance, even if the subscription differs or a
+    /// revocation was pending.
     owes_rebalance: bool,
 }
 
 impl Classic {
     pub(super) fn new(is_static: bool, rng: &mut Rng) -> Self {
         let is_cooperative = rng.happens(500);
-        // A configuration may name an assignor twice.
+        // A client's configuration may list an assignor twice.
         let eager: [&[&str]; 3] =
             [&[EAGER, COOPERATIVE], &[COOPERATIVE, EAGER], &[EAGER, COOPERATIVE, COOPERATIVE]];
         Self {
             is_cooperative,
             assignors: if is_cooperative { &[COOPERATIVE] } else { eager[rng.below(3) as usize] },
-            // Version 0 cannot say what a member owns.
+            // Version 0 has no field for owned partitions, so a cooperative member needs at least version 1.
             version: rng.within(is_cooperative.into(), VERSION_MAX as u64 + 1) as i16,
             must_join: true,
             sync: None,
@@ -64,7 +72,7 @@ impl Classic {
         self.sync.is_some() && self.stalls_until.is_none()
     }
 
-    /// Whether a rebalance is still to come or to end.
+    /// Whether the member has a rebalance to start or to finish.
     pub(super) const fn is_busy(&self) -> bool {
         self.must_join || self.sync.is_some() || self.owes_rebalance
     }
@@ -94,7 +102,7 @@ impl Classic {
         if self.must_join && membership.working == membership.assigned {
             return self.join(membership, view.topics, rng);
         }
-        // Another thread sends heartbeats while the application lets go.
+        // As in the Java client, a background thread sends heartbeats while the application revokes partitions.
         heartbeat(membership)
     }
 
@@ -102,7 +110,7 @@ impl Classic {
         self.names = Some(membership.names);
         let subscription = wire::ConsumerProtocolSubscription {
             topics: membership.names.names(topics),
-            // Other data make the coordinator rebalance.
+            // Changed user data makes the coordinator rebalance.
             user_data: self.owes_rebalance.then(|| Bytes::from_static(b"new")),
             owned_partitions: by_name(&membership.working, topics),
             generation_id: membership.epoch,
@@ -167,7 +175,7 @@ impl Classic {
             Some(GroupReply::SyncGroup(answer)) if !answer.error_code.is_error() => {
                 let assignment = embedded::<wire::ConsumerProtocolAssignment>(&answer.assignment);
                 let assigned = tasks_of(&assignment.unwrap_or_default().assigned_partitions, topics);
-                // What a cooperative member lets go of is handed out in a second round.
+                // Partitions that a cooperative member revokes are assigned in a second rebalance.
                 self.must_join = !membership.working.is_subset(&assigned);
                 Heard { assigned: Some(assigned), ..Heard::default() }
             }
@@ -213,7 +221,7 @@ impl Classic {
             member_id: answer.member_id.clone(),
             group_instance_id: membership.instance_id.clone(),
             protocol_type: Some("consumer".into()),
-            // Answers before version 7 name no type, but always the assignor.
+            // Responses before version 7 omit the protocol type, but always name the assignor.
             protocol_name: answer.protocol_name.clone(),
             assignments: if assigns { assign(&answer, topics) } else { Vec::new() },
         });
@@ -233,7 +241,8 @@ fn heartbeat(membership: &Membership) -> GroupRequest {
     )
 }
 
-/// The leader hands out the partitions of each topic in turn. It withholds those that another member still owns.
+/// Computes the group leader's assignment: distributes each topic's partitions round-robin over its
+/// subscribers, and withholds partitions that another member still owns.
 fn assign(answer: &wire::JoinGroupResponse, topics: &Topics) -> Vec<wire::SyncGroupRequestAssignment> {
     let subscriptions: Vec<wire::ConsumerProtocolSubscription> =
         answer.members.iter().map(|member| embedded(&member.metadata).unwrap_or_default()).collect();
@@ -265,12 +274,12 @@ fn assign(answer: &wire::JoinGroupResponse, topics: &Topics) -> Vec<wire::SyncGr
     each.collect()
 }
 
-/// A subscription or an assignment. `None` for no bytes.
+/// Decodes a version-prefixed consumer protocol subscription or assignment. Returns `None` if `bytes` is empty.
 pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
     let version = i16::from_be_bytes(*bytes.first_chunk()?).min(VERSION_MAX);
     Some(
         M::decode(&mut Reader::new(&bytes.slice(2..)), version)
-            .expect("a member or the broker has written it"),
+            .expect("a member or the broker encoded these bytes"),
     )
 }
 

@@ -1,5 +1,6 @@
-//! The heartbeats of consumer groups (KIP-848) and share groups (KIP-932). As in Java's clients, a field is null unless it has
-//! changed, and after a failure the next heartbeat says everything again.
+//! The client side of the heartbeat protocols of consumer groups (KIP-848) and share groups (KIP-932). As in
+//! the Java clients, a field is null unless it has changed, and the first heartbeat after a failure sends all
+//! fields again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,12 @@ use super::tasks::{Role, Selection, Task, Tasks, Topics, by_source};
 use super::{REBALANCE_MS, UNANSWERED};
 use crate::shared::rng::Rng;
 
-/// The value that a field had when it was last sent.
+/// The value last sent in one heartbeat field, or `None` if the next heartbeat must send the field.
 #[derive(Debug, Default)]
 pub(super) struct Sent<T>(Option<T>);
 
 impl<T: Clone + PartialEq> Sent<T> {
-    /// Returns the value if it is to be sent.
+    /// If `value` differs from the value last sent, records it as sent and returns it.
     pub(super) fn if_changed(&mut self, value: &T) -> Option<T> {
         if self.0.as_ref() == Some(value) {
             return None;
@@ -30,26 +31,28 @@ impl<T: Clone + PartialEq> Sent<T> {
 }
 
 impl Sent<Tasks> {
-    /// Whether the coordinator has heard that the member owns something that is not its own any more.
+    /// Whether the coordinator may believe that the member owns a task outside `assigned`, based on the owned
+    /// tasks last sent.
     pub(super) fn claims_more_than(&self, assigned: &Tasks) -> bool {
         self.0.as_ref().is_none_or(|claimed| !claimed.is_subset(assigned))
     }
 }
 
+/// The values last sent in the optional fields of a consumer or share group heartbeat.
 #[derive(Debug, Default)]
 struct SentFields {
-    /// Rack, assignor and time-out, which never change.
+    /// Tracks whether the rack, assignor and rebalance timeout were sent. Their values never change.
     settings: Sent<()>,
     names: Sent<Selection>,
     pattern: Sent<Selection>,
     owned: Sent<Tasks>,
 }
 
-/// A member of a consumer group.
+/// The protocol state of a simulated member of a KIP-848 consumer group.
 #[derive(Debug)]
 pub(super) struct Consumer {
     assignor: Option<&'static str>,
-    /// librdkafka sends its instance id with each heartbeat.
+    /// Whether every heartbeat includes the instance id, as librdkafka's heartbeats do.
     repeats_instance_id: bool,
     sent: SentFields,
 }
@@ -74,7 +77,7 @@ impl Consumer {
         }
         request.subscribed_topic_names =
             self.sent.names.if_changed(&membership.names).map(|it| it.untidy_names(topics));
-        // An empty pattern takes the one before back. One that joins has none to take back.
+        // An empty pattern clears the previous pattern. A joining member has no pattern to clear.
         let pattern = self.sent.pattern.if_changed(&membership.pattern).map(|it| it.pattern(topics));
         request.subscribed_topic_regex =
             pattern.filter(|pattern| membership.epoch > 0 || !pattern.is_empty());
@@ -124,7 +127,7 @@ impl Consumer {
     }
 }
 
-/// A member of a share group.
+/// The protocol state of a simulated member of a share group.
 #[derive(Debug, Default)]
 pub(super) struct Sharer {
     sent: SentFields,
@@ -154,7 +157,8 @@ impl Sharer {
         }
     }
 
-    /// The node fills the context in.
+    /// Wraps a share group heartbeat in a `GroupRequest` with a placeholder context, which the receiving node
+    /// fills in.
     pub(super) fn with_context(request: wire::ShareGroupHeartbeatRequest) -> GroupRequest {
         let context = ShareContext {
             client_id: String::new(),

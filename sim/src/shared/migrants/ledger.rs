@@ -1,4 +1,5 @@
-//! What the members were told and what they do, and the oracles O22 and O52 over it.
+//! The history of the simulated members' assignments and running tasks, and the oracles O22 and O52 that check
+//! it.
 
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
@@ -7,42 +8,46 @@ use super::Group;
 use super::streams::Topology;
 use super::tasks::{Role, Selection, Task, Tasks};
 
-/// A member's group, and its number there. It keeps both over all its restarts.
+/// Identifies a simulated member by its group and its index in the group. The key stays the same across
+/// restarts.
 pub(super) type Seat = (Group, usize);
 
-/// What a living member does now.
+/// The current state of a live member, as published for the oracles.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Standing {
-    /// Empty until a classic member has been given one.
+    /// The member id. Empty until the coordinator has assigned an id to a classic member.
     pub(super) member_id: String,
-    /// 0 while it is outside of the group.
+    /// The member epoch or generation, or 0 while the member is not in the group.
     pub(super) epoch: i32,
     pub(super) working: Tasks,
-    /// Whether it has still to let go, to join, or to say something.
+    /// Whether the member still has to revoke tasks, finish a rebalance, or send a changed subscription.
     pub(super) is_busy: bool,
     pub(super) subscription: Selection,
-    /// Only members of streams groups have one.
+    /// The Streams process id. `None` unless the member belongs to a streams group.
     pub(super) process: Option<String>,
-    /// No deadline of its coordinator ends before this moment, so it is certain to be a member until then.
+    /// The time before which none of the coordinator's timeouts for this member can expire, so the member is
+    /// certain to stay in the group.
     pub(super) safe_until: Instant,
 }
 
+/// The members' states and assignments in one run, shared by all clients of the workload and checked by its
+/// oracles.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The first oracle that complained.
+    /// The first violation that the driver has not collected yet, as the oracle's code and a description.
     pub(crate) complaint: Option<(&'static str, String)>,
-    /// The faults are over: members stay as they are.
+    /// Whether fault injection has ended. Members then stop restarting and resubscribing.
     pub(crate) is_calm: bool,
-    /// Whether `group.consumer.migration.policy` may refuse a member for its protocol.
+    /// Whether `group.consumer.migration.policy` may reject a member because of its protocol.
     pub(crate) restricts_migration: bool,
-    /// That of [`Group::Streams`].
+    /// The topology that the members of [`WorkloadGroup::Streams`] run.
     pub(super) topology: Topology,
     pub(super) members: SortedMap<Seat, Standing>,
-    /// The groups in which the operator has seen the living members only, after the faults.
+    /// The groups that the operator, after the faults, found to contain only live members or to be deleted.
     pub(super) cleared: SortedSet<Group>,
-    /// The groups of this run.
+    /// The groups that have members in this run.
     pub(super) groups: SortedSet<Group>,
-    /// The owner of each task in each epoch.
+    /// The index of the member that owns each task, by group, task and epoch.
     owners: SortedMap<(Group, Task, i32), usize>,
 }
 
@@ -51,9 +56,9 @@ impl Ledger {
         self.complaint.get_or_insert((oracle, what));
     }
 
-    /// O22: a task has one owner in an epoch.
+    /// Records a member's assignment, and checks that no active task has two owners in one epoch (O22).
     pub(super) fn assigned(&mut self, (group, number): Seat, epoch: i32, tasks: &Tasks) {
-        // The epochs of a group begin again after it was deleted.
+        // The contested group is deleted repeatedly, which restarts its epochs.
         if group == Group::Contested {
             return;
         }
@@ -68,14 +73,15 @@ impl Ledger {
         }
     }
 
-    /// Whether another member has got the task in a later epoch.
+    /// Whether `task` was assigned to another member in an epoch after `epoch`.
     pub(super) fn has_moved(&self, (group, number): Seat, task: Task, epoch: i32) -> bool {
         let mut later = self.owners.range((group, task, epoch + 1)..(group, task, i32::MAX));
         later.any(|(_, owner)| *owner != number)
     }
 
-    /// O52: a member begins no task on which another one still works, unless either has missed a deadline. Threads of one
-    /// process share their files, so they do not even keep a copy of each other's tasks.
+    /// O52: checks that a member does not start a task that another member is still running, unless one of them
+    /// has missed a deadline. Threads of one Streams process share state files, so they may not even hold
+    /// standby copies of each other's tasks.
     pub(super) fn begins(&mut self, (group, number): Seat, process: Option<&str>, task: Task, now: Instant) {
         let others = self.members.iter().filter(|((of, other), _)| *of == group && *other != number);
         let mut safe = others.filter(|(_, other)| task.is_lasting() && now < other.safe_until);
@@ -86,7 +92,7 @@ impl Ledger {
         });
         if let Some(((_, other), standing)) = rival {
             let what = format!(
-                "{group:?}: member {number} begins {task:?}, and member {other} still works on it in epoch {}, {:?} before \
+                "{group:?}: member {number} starts {task:?}, but member {other} still runs it in epoch {}, {:?} before \
                  its first deadline",
                 standing.epoch,
                 standing.safe_until.since(now)

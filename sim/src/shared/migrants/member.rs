@@ -1,7 +1,8 @@
-//! One member, without IO: it names its next request, and hears the answer if there is one.
+//! A simulated group member without I/O: it returns its next request, and handles the reply if one arrives.
 //!
-//! A member knows until when nobody may remove it: both its deadlines begin no earlier than a heartbeat that it has sent. But a
-//! deposed coordinator still answers heartbeats. So a heartbeat counts only after the same node has taken a commit.
+//! A member tracks the time until which no coordinator may remove it: its session and rebalance timeouts start
+//! no earlier than a heartbeat that it sent. A deposed coordinator still answers heartbeats, however, so a
+//! heartbeat extends that time only after the same node has accepted an offset commit.
 
 use std::time::Duration;
 
@@ -18,36 +19,38 @@ use super::tasks::{Role, Selection, Task, Tasks};
 use super::{Ask, Group, Ledger, REBALANCE_MS, SESSION_MS, UNANSWERED, View, profile};
 use crate::shared::rng::Rng;
 
-/// What a process knows of its membership, whichever protocol it speaks.
+/// A member's view of its group membership, common to all protocols.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
     pub(super) group_id: String,
     pub(super) member_id: String,
     pub(super) instance_id: Option<String>,
     pub(super) rack: Option<String>,
-    /// The topics that it names.
+    /// The topics that the member subscribes to by name.
     pub(super) names: Selection,
-    /// The topics of its pattern.
+    /// The topics that the member subscribes to by regular expression.
     pub(super) pattern: Selection,
-    /// 0 while it must join.
+    /// The member epoch or generation, or 0 while the member has to join.
     pub(super) epoch: i32,
-    /// What it was told last.
+    /// The latest assignment that the member received.
     pub(super) assigned: Tasks,
-    /// That, and what it has not let go of yet.
+    /// The tasks that the member is running: its assignment, plus the tasks that it has not revoked yet.
     pub(super) working: Tasks,
 }
 
-/// What an answer to a join or heartbeat says.
+/// The protocol-independent result of a join, sync or heartbeat request.
 #[derive(Debug, Default)]
 pub(super) struct Heard {
     pub(super) code: ErrorCode,
     pub(super) assigned: Option<Tasks>,
-    /// Whether the coordinator has begun the session anew.
+    /// Whether the reply is to a heartbeat, which restarts the coordinator's session timer if it succeeds.
     pub(super) is_heartbeat: bool,
-    /// Whether the coordinator may be waiting for the member to let go.
+    /// Whether the coordinator may be waiting for the member to revoke tasks or to sync, so that the rebalance
+    /// timeout may be running.
     pub(super) may_be_awaited: bool,
 }
 
+/// The group protocol that a member uses, with the member's state for that protocol.
 #[derive(Debug)]
 pub(super) enum Protocol {
     Classic(Classic),
@@ -56,16 +59,17 @@ pub(super) enum Protocol {
     Share(Sharer),
 }
 
-/// The request that is under way.
+/// The kind of request that a member has in flight, with the data needed to check the reply.
 #[derive(Clone, Copy, Debug, Default)]
 enum Asked {
-    /// A join, a sync or a heartbeat, sent at this moment.
+    /// A join, sync or heartbeat request, with its send time.
     Membership(Instant),
     Commit {
         task: Task,
         offset: i64,
     },
-    /// A commit of a slow thread, in an old epoch or of the process before.
+    /// An offset commit that may be stale, because it uses an earlier assignment's epoch or comes from the
+    /// member's previous process. If `must_fail`, the coordinator must reject it.
     OldCommit {
         task: Task,
         epoch: i32,
@@ -79,27 +83,32 @@ enum Asked {
     Farewell,
 }
 
-/// What ends with a process.
+/// The part of a member's state that is lost when its process restarts.
 #[derive(Debug, Default)]
 struct Life {
     membership: Membership,
     let_go_at: Option<Instant>,
-    /// Each task that it may commit for, with each epoch in which it had it.
+    /// Each committable task that this incarnation was assigned, with the epoch of the assignment. Stale
+    /// commits are picked from this list.
     past: Vec<(Task, i32)>,
-    /// When it sent the last heartbeat after which the coordinator waited for nothing.
+    /// The send time of the last heartbeat after which the member owed the coordinator no revocation. The
+    /// rebalance timeout cannot have started earlier.
     unawaited_at: Instant,
-    /// The first deadline by the last heartbeat, which a commit is yet to confirm.
+    /// The earliest session or rebalance deadline according to the last heartbeat. It becomes `safe_until` once
+    /// a commit confirms that the coordinator is current.
     unconfirmed_until: Option<Instant>,
     safe_until: Instant,
-    /// Whether no request has failed since the last commit, so that the next one goes to the same node.
+    /// Whether no request has failed since the last commit, which means that requests still go to the node that
+    /// accepted the commit.
     is_same_node: bool,
-    /// The last epoch in which the coordinator may have known another subscription.
+    /// The last epoch in which the coordinator may still have had an older subscription for this member.
     subscribed_in: i32,
     has_new_subscription: bool,
-    /// A commit that was just taken, to be read back.
+    /// The task and offset of a commit that just succeeded, and that the next request reads back.
     committed: Option<(Task, i64)>,
 }
 
+/// A simulated group member. It survives restarts, each of which starts a new `MemberIncarnation`.
 #[derive(Debug)]
 pub(crate) struct Member {
     seat: Seat,
@@ -111,7 +120,8 @@ pub(crate) struct Member {
     commits: i64,
     life: Life,
     protocol: Protocol,
-    /// The process before. That of a static member may only have been paused (GC-01).
+    /// The member's previous incarnation. For a static member, that process may only have been paused and can
+    /// still commit (GC-01).
     former: Life,
     asked: Asked,
 }
@@ -135,7 +145,8 @@ impl Member {
         member
     }
 
-    /// Whether its next request follows at once.
+    /// Whether the member sends its next request almost without delay: a SyncGroup, or the read-back of a
+    /// commit.
     pub(super) const fn is_in_a_hurry(&self) -> bool {
         self.life.committed.is_some() || matches!(&self.protocol, Protocol::Classic(it) if it.must_sync())
     }
@@ -158,7 +169,8 @@ impl Member {
             _ if rng.happens(600) => Protocol::Classic(Classic::new(self.is_static, rng)),
             _ => Protocol::Consumer(Consumer::new(rng)),
         };
-        // Members of all groups have the same ids, and an instance id is the first member id of a neighbour.
+        // To expose id collisions, all groups use the same member ids, and an instance id equals the next
+        // member's first member id.
         let id = |number: usize, life: u32| format!("member-{number}-{life}");
         let is_classic = matches!(self.protocol, Protocol::Classic(_));
         let membership = Membership {
@@ -183,7 +195,7 @@ impl Member {
         self.life.has_new_subscription = true;
     }
 
-    /// Shows the oracles what it does.
+    /// Publishes the member's current state to `history` for the oracles.
     pub(super) fn publish(&self, ledger: &mut Ledger) {
         let Membership { member_id, epoch, working, assigned, names, pattern, .. } = &self.life.membership;
         let owes_a_join = matches!(&self.protocol, Protocol::Classic(classic) if classic.is_busy());
@@ -228,7 +240,8 @@ impl Member {
         Some(Ask::Group(self.seat.0.id(), Box::new(request)))
     }
 
-    /// While there are faults it restarts, subscribes anew, and commits what is no longer its own.
+    /// While faults are being injected, sometimes restarts the member, changes its subscription, or commits for
+    /// a task of an earlier assignment. Returns the leave or commit request to send, if any.
     fn misbehave(&mut self, view: &View<'_>) -> Option<GroupRequest> {
         if view.ledger.is_calm || self.life.membership.epoch <= 0 || self.is_in_a_hurry() {
             return None;
@@ -258,7 +271,8 @@ impl Member {
         Some(commit(&self.life.membership, view.topics, task, epoch, 0))
     }
 
-    /// After a heartbeat it commits, reads the offset back, or looks at its own description.
+    /// Returns the request that follows a heartbeat, if any: an offset commit, a fetch of the offset just
+    /// committed, or a describe request for the member's group.
     fn side_request(&mut self, view: &View<'_>) -> Option<GroupRequest> {
         let membership = &self.life.membership;
         if let Some((task, offset)) = self.life.committed.take() {
@@ -295,7 +309,7 @@ impl Member {
 
     fn farewell(&mut self) -> GroupRequest {
         let membership = &self.life.membership;
-        // A static member says that it will be back soon.
+        // Epoch -2 announces that a static member will return soon.
         let epoch = if self.is_static && self.rng.happens(800) { -2 } else { -1 };
         match &self.protocol {
             Protocol::Classic(_) => Classic::farewell(membership, &mut self.rng),
@@ -305,7 +319,8 @@ impl Member {
         }
     }
 
-    /// Most applications take a moment to let go. Some take longer than they may, and some hang until they are thrown out.
+    /// Schedules when the member revokes the tasks that are no longer assigned to it. Most revocations are
+    /// quick, some exceed the rebalance timeout, and some hang until the coordinator removes the member.
     fn plan_to_let_go(&mut self, view: &View<'_>) {
         let membership = &self.life.membership;
         if membership.working == membership.assigned {
@@ -315,7 +330,8 @@ impl Member {
         if self.life.let_go_at.is_some() {
             return;
         }
-        // A classic group may not know that a member is letting go. There the client's own `max.poll.interval.ms` ends a hang.
+        // A classic group's coordinator may not know that a member is revoking. A real client's
+        // `max.poll.interval.ms` ends such a hang, so classic members never hang here.
         let may_hang = !matches!(self.protocol, Protocol::Classic(_));
         let ms = match self.rng.below(20) {
             _ if view.ledger.is_calm => self.rng.below(300),
@@ -345,7 +361,8 @@ impl Member {
                 if !life.has_new_subscription && life.membership.epoch > life.subscribed_in {
                     profile::compare(&life.membership, &self.protocol, view, reply);
                 }
-                // The answer may have been a refusal. The tier looks for the coordinator again, and no heartbeat counts twice.
+                // The reply may have been a rejection. Report an error, so that the driver looks up the
+                // coordinator again and no heartbeat counts twice.
                 UNANSWERED
             }
             _ => UNANSWERED,
@@ -372,14 +389,15 @@ impl Member {
             }
             Asked::OldCommit { task, epoch, must_fail: true } => {
                 let what =
-                    format!("{:?} commits {task:?} in epoch {epoch}, after another has got it", self.seat);
+                    format!("{:?} commits {task:?} in epoch {epoch}, after the task was reassigned", self.seat);
                 view.ledger.complain("O22", what);
             }
             _ => {}
         }
     }
 
-    /// O20: the owner of a partition reads what it has just committed.
+    /// O20: checks that the owner of a partition fetches the offset that it has just committed. Returns the
+    /// response's error code.
     fn read_back(
         &self,
         view: &mut View<'_>,
@@ -433,7 +451,8 @@ impl Member {
         ErrorCode::None
     }
 
-    /// It begins its new tasks at once. `sent` is when it asked for them.
+    /// Applies a new assignment and starts its new tasks immediately. `sent` is the send time of the request
+    /// that returned the assignment.
     fn take(&mut self, view: &mut View<'_>, sent: Instant, assigned: Tasks) {
         let epoch = self.life.membership.epoch;
         if matches!(self.protocol, Protocol::Share(_)) {
@@ -442,7 +461,8 @@ impl Member {
             return;
         }
         view.ledger.assigned(self.seat, epoch, &assigned);
-        // While an answer is under way for a whole session, the coordinator may drop the member and hand its tasks on.
+        // If the reply took a full session timeout to arrive, the coordinator may have removed the member and
+        // reassigned its tasks.
         let may_be_dropped = view.now.since(sent) >= Duration::from_millis(SESSION_MS.unsigned_abs().into());
         if !may_be_dropped {
             for task in assigned.difference(&self.life.membership.working) {
@@ -451,7 +471,7 @@ impl Member {
         }
         self.life.past.extend(assigned.iter().filter(|task| may_commit(**task)).map(|task| (*task, epoch)));
         let membership = &mut self.life.membership;
-        // A copy of a task becomes the task.
+        // An active task replaces its own standby or warm-up copy.
         membership.working.retain(|task| task.role == Role::Active || !assigned.contains(&task.as_active()));
         membership.working.extend(&assigned);
         membership.assigned = assigned;
@@ -460,7 +480,7 @@ impl Member {
     fn refused(&mut self, view: &mut View<'_>, code: ErrorCode) {
         match code {
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::FencedInstanceId => {
-                // O53: a member that keeps its deadlines stays.
+                // O53: the coordinator must not remove a member that meets its deadlines.
                 if self.life.is_same_node && view.now < self.life.safe_until {
                     let early = self.life.safe_until.since(view.now);
                     view.ledger.complain(
@@ -471,12 +491,14 @@ impl Member {
                 self.lose_all();
             }
             ErrorCode::IllegalGeneration => self.lose_all(),
-            // As in Kafka, a new coordinator knows only the assignor that the group has chosen, which may be the eager one.
+            // As in Kafka, a new coordinator knows only the assignor that the group chose, which may be the
+            // eager assignor.
             ErrorCode::InconsistentGroupProtocol if matches!(&self.protocol, Protocol::Classic(it) if it.is_cooperative) =>
             {
                 self.restart();
             }
-            // The group is of another type, or runs another topology. Somebody configures the application anew.
+            // The group has another type or topology. Restart, as if an operator had reconfigured the
+            // application.
             ErrorCode::GroupIdNotFound
             | ErrorCode::InconsistentGroupProtocol
             | ErrorCode::StreamsInvalidTopologyEpoch

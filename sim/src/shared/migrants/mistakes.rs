@@ -1,4 +1,5 @@
-//! Requests that are wrong in one way each, with the error that Kafka's protocol has for it (O55).
+//! Generates group requests that each have exactly one defect, together with the error code that Kafka's
+//! protocol specifies for that defect (O55).
 
 use std::sync::Arc;
 
@@ -12,17 +13,18 @@ use super::tasks::Topics;
 use super::{REBALANCE_MS, SESSION_MS};
 use crate::shared::rng::Rng;
 
-/// The id that they name. No group ever has it.
+/// The group id, member id and topic name in the invalid requests. No group with this id may ever exist.
 pub(super) const NOBODY: &str = "nobody";
 
-/// How a request that is right becomes wrong, and its error.
+/// A function that makes a valid request invalid, and the error code that the coordinator must then return.
 type Mistake<R> = (fn(&mut R), ErrorCode);
 
-/// One byte more than a string of a coordinator's record can have.
+/// One byte more than the maximum length of a string in a coordinator record.
 const TOO_LONG: usize = i16::MAX as usize + 1;
 
 const INVALID: ErrorCode = ErrorCode::InvalidRequest;
 
+/// Returns a random invalid request and the error code that it must receive.
 pub(super) fn draw(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) {
     match rng.below(6) {
         0 => of_consumer(rng),
@@ -41,7 +43,7 @@ pub(super) fn draw(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) 
     }
 }
 
-/// The error in an answer to one of them.
+/// Extracts the error code from the reply to a request that `generate` returned.
 pub(super) fn code_of(reply: &GroupReply) -> ErrorCode {
     match reply {
         GroupReply::ConsumerHeartbeat(ConsumerAnswer::Response(answer)) => answer.error_code,
@@ -52,7 +54,7 @@ pub(super) fn code_of(reply: &GroupReply) -> ErrorCode {
         GroupReply::Heartbeat(answer) => answer.error_code,
         GroupReply::LeaveGroup(answer) => answer.error_code,
         GroupReply::OffsetCommit(answer) => answer.topics[0].partitions[0].error_code,
-        _ => unreachable!("no mistake is of another kind"),
+        _ => unreachable!("no invalid request is of another type"),
     }
 }
 
@@ -138,9 +140,9 @@ fn of_streams(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) {
     (GroupRequest::StreamsHeartbeat(HeartbeatContext::default(), Box::new(request)), code)
 }
 
-/// Subtopology 1, which stands first in the request.
+/// Returns the first subtopology in the request, which has the id 1.
 fn part(request: &mut wire::StreamsGroupHeartbeatRequest) -> &mut wire::StreamsSubtopology {
-    &mut request.topology.as_mut().expect("the right request has one").subtopologies[0]
+    &mut request.topology.as_mut().expect("the valid request has a topology").subtopologies[0]
 }
 
 fn of_join(rng: &mut Rng) -> (GroupRequest, ErrorCode) {

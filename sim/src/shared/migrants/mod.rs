@@ -1,10 +1,15 @@
-//! Members of every type of group and their oracles, for both tiers. A client says what it asks next; its tier carries that out.
+//! Simulated members of every type of group, and their oracles, for both drivers. The clients do no I/O: each
+//! returns its next request, and the driver sends it.
 //!
-//! `member` is what all members do: they start, work, let go slowly, commit, restart and die. `classic`, `heartbeats` and `streams`
-//! speak the protocols. `operator` looks at the groups, changes a topic and makes `mistakes`. `ledger` judges each step,
-//! `takeover` a change of protocol, and `settled` the end.
+//! - `member` has the behaviour common to all members: they start, process tasks, revoke tasks slowly, commit,
+//!   restart and die.
+//! - `classic`, `heartbeats` and `streams` implement the group protocols.
+//! - `operator` describes the groups, alters a topic, and sends the requests of `invalid_requests`.
+//! - `history` checks each step, `migration` checks a group's change of protocol, and `convergence` checks the
+//!   final state.
 //!
-//! **A tier asks the same node until a request fails.** The oracles rely on it: see [`member`].
+//! **A driver sends a client's requests to the same node until a request fails.** The oracles rely on this: see
+//! [`member`].
 
 mod classic;
 mod heartbeats;
@@ -32,17 +37,17 @@ use streams::Topology;
 pub(crate) use takeover::LoggedAs;
 pub(crate) use tasks::Topics;
 
-/// Keeps their draws apart from all others.
+/// XORed into the run's seed to give the group members their own random stream.
 pub(crate) const DRAWS: u64 = 0x4d49_4752_0000_0000;
 
-/// The session time-out of all members but those of share groups.
+/// The session timeout of all simulated members, except those of share groups.
 const SESSION_MS: i32 = 1500;
-/// How long a member may take to let go.
+/// The rebalance timeout: how long a member may take to revoke its tasks.
 const REBALANCE_MS: i32 = 2000;
-/// `group.streams.num.standby.replicas`
+/// The value of `group.streams.num.standby.replicas` in `CONFIG`.
 const STANDBYS: usize = 1;
 
-/// The settings of brokers: dead members go soon.
+/// Broker settings for this workload. The short timeouts remove dead members quickly.
 pub(crate) const CONFIG: [(&str, &str); 21] = [
     ("group.consumer.min.heartbeat.interval.ms", "100"),
     ("group.consumer.heartbeat.interval.ms", "300"),
@@ -67,16 +72,19 @@ pub(crate) const CONFIG: [(&str, &str); 21] = [
     ("share.coordinator.state.topic.num.partitions", "2"),
 ];
 
-/// The groups. Each has an id that something of another kind has, too.
+/// The groups of this workload. To expose name collisions, each group id is also a topic name or a
+/// transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Group {
-    /// Its members come back with the classic protocol or with that of KIP-848, so it changes its type again and again.
+    /// A consumer group whose members restart with either the classic or the KIP-848 protocol, so the group
+    /// repeatedly changes its type.
     Consumers,
-    /// Its members run one topology (KIP-1071).
+    /// A streams group whose members all run the same topology (KIP-1071).
     Streams,
-    /// Its members only join (KIP-932). Other clients fetch in share groups.
+    /// A share group whose members only heartbeat (KIP-932). Other workloads cover share fetches.
     Share,
-    /// Members of all types want this id, and the operator deletes the group. They all die when the faults end.
+    /// A group id that members of all types compete for, and that the operator keeps deleting. All its members
+    /// die when the faults end.
     Contested,
 }
 
@@ -85,10 +93,10 @@ impl Group {
 
     const fn id(self) -> &'static str {
         match self {
-            // Topics have these names.
+            // These ids are also topic names.
             Self::Consumers => tasks::FLEETING,
             Self::Share => "orders",
-            // These are transactional ids.
+            // These ids are also transactional ids.
             Self::Streams => "copier",
             Self::Contested => "payer-new",
         }
@@ -102,25 +110,26 @@ impl Group {
     }
 }
 
-/// A request.
+/// A request that a simulated member or the operator hands to the driver to send.
 #[derive(Debug)]
 pub(crate) enum Ask {
-    /// For the coordinator of this id. The node fills in the context.
+    /// A request for the coordinator of the given group id. The receiving node fills in the request's context.
     Group(&'static str, Box<GroupRequest>),
-    /// For the controller, as the next two are. Nobody reads the answer.
+    /// A CreateTopics request for the controller. As with the other topic requests, the client ignores the
+    /// response.
     Create(wire::CreateTopicsRequest),
     Grow(wire::CreatePartitionsRequest),
     Delete(wire::DeleteTopicsRequest),
 }
 
-/// What a client can see while it takes a step.
+/// The shared history, topic metadata and current time that a client can access during one step.
 pub(crate) struct View<'a> {
     pub(crate) ledger: &'a mut Ledger,
     pub(crate) topics: &'a Topics,
     pub(crate) now: Instant,
 }
 
-/// One of the clients.
+/// A client of the group membership workload: a group member or the operator.
 #[derive(Debug)]
 pub(crate) enum Actor {
     Member(Box<Member>),
@@ -128,7 +137,7 @@ pub(crate) enum Actor {
 }
 
 impl Actor {
-    /// The members of two drawn groups, and the operator.
+    /// Creates the members of two randomly chosen groups, and the operator.
     pub(crate) fn all(rng: &mut Rng, ledger: &mut Ledger) -> Vec<Self> {
         let mut groups = Vec::from(Group::ALL);
         groups.remove(rng.within(1, 3) as usize);
@@ -147,7 +156,8 @@ impl Actor {
         actors
     }
 
-    /// `None` once it has died. After a request, [`Actor::told`] comes before the next call.
+    /// Returns the client's next request, or `None` once the client has died. The driver must call
+    /// [`GroupActor::handle_reply`] before calling this again.
     pub(crate) fn next(&mut self, view: &mut View<'_>) -> Option<Ask> {
         match self {
             Self::Member(member) => member.next(view),
@@ -155,7 +165,8 @@ impl Actor {
         }
     }
 
-    /// Takes the answer, if one came, and returns its code.
+    /// Handles the reply to the client's last request (`None` if no reply arrived), and returns its error code.
+    /// After an error, the driver looks up the coordinator again.
     pub(crate) fn told(&mut self, view: &mut View<'_>, reply: Option<GroupReply>) -> ErrorCode {
         match self {
             Self::Member(member) => member.told(view, reply),
@@ -163,7 +174,7 @@ impl Actor {
         }
     }
 
-    /// How many milliseconds it rests between two requests: at least and at most.
+    /// Returns the minimum and maximum delay before the client's next request, in milliseconds.
     pub(crate) const fn rest_ms(&self) -> (u64, u64) {
         match self {
             Self::Member(member) if member.is_in_a_hurry() => (1, 20),
@@ -173,5 +184,5 @@ impl Actor {
     }
 }
 
-/// A request without an answer counts as this error.
+/// The error code used when a request receives no reply, or to make the driver look up the coordinator again.
 const UNANSWERED: ErrorCode = ErrorCode::RequestTimedOut;

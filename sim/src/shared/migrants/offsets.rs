@@ -1,4 +1,4 @@
-//! The requests with which a member commits offsets and reads them.
+//! Builds the OffsetCommit and OffsetFetch requests of simulated members.
 
 use highwater_core::coordinator::group::GroupRequest;
 use highwater_protocol::messages as wire;
@@ -6,7 +6,7 @@ use highwater_protocol::messages as wire;
 use super::member::{Membership, Protocol};
 use super::tasks::{Role, Source, Task, Topics};
 
-/// Whether the task reads the main topic.
+/// Whether members commit offsets for `task`, which is the case for active tasks that read the main topic.
 pub(super) const fn may_commit(task: Task) -> bool {
     matches!((task.source, task.role), (Source::Main | Source::Subtopology(0), Role::Active))
 }

@@ -1,4 +1,6 @@
-//! An operator who changes a topic under the groups, deletes what is not in use, and in the end waits until the dead are gone.
+//! The simulated operator of the group membership workload. It alters a topic that the groups consume, deletes
+//! unused groups and offsets, and sends invalid requests. After the faults it polls the groups until all dead
+//! members have been removed.
 
 use std::sync::Arc;
 
@@ -10,13 +12,14 @@ use super::tasks::{FLEETING, Topics};
 use super::{Ask, Group, UNANSWERED, View};
 use crate::shared::rng::Rng;
 
+/// A simulated client that sends admin requests to the groups of the workload.
 #[derive(Debug)]
 pub(crate) struct Operator {
     groups: Vec<Group>,
     rng: Rng,
-    /// The group of the last request, if that left after the faults.
+    /// The group targeted by the last request, if that request was sent after the faults ended.
     judged: Option<Group>,
-    /// The error that the last request must get, if it was wrong.
+    /// The error code that the last request must receive, if that request was deliberately invalid.
     expected: Option<ErrorCode>,
 }
 
@@ -43,7 +46,8 @@ impl Operator {
                 self.expected = Some(code);
                 return Ask::Group(NOBODY, Box::new(request));
             }
-            // It sets and deletes where a share group begins. The first creates the group.
+            // Send the requests that precede altering and deleting a share group's start offsets. The first
+            // also creates the group.
             12 if is_contested && self.rng.happens(300) => GroupRequest::ShareCreate(group.id().to_owned()),
             13 if is_contested => GroupRequest::ShareMembers(group.id().to_owned()),
             _ if is_contested => delete(group),
@@ -82,17 +86,18 @@ impl Operator {
     pub(super) fn told(&mut self, view: &mut View<'_>, reply: Option<GroupReply>) -> ErrorCode {
         if let (Some(expected), Some(reply)) = (self.expected.take(), &reply) {
             let code = mistakes::code_of(reply);
-            // A node that is not the coordinator says only that. One that loads lets each classic heartbeat pass, as Kafka does.
+            // A node that is not the coordinator returns only a retriable error. As in Kafka, a loading
+            // coordinator accepts every classic heartbeat.
             let may_be_loading = matches!(reply, GroupReply::Heartbeat(_)) && !code.is_error();
             if code != expected && !code.is_retriable() && !may_be_loading {
                 view.ledger
-                    .complain("O55", format!("a wrong request gets {code}, not {expected}: {reply:?}"));
+                    .complain("O55", format!("an invalid request received {code}, not {expected}: {reply:?}"));
             }
         }
         if let Some(GroupReply::ListGroups(answer)) = &reply
             && answer.groups.iter().any(|group| group.group_id == NOBODY)
         {
-            view.ledger.complain("O55", "a request that was refused has created a group".to_owned());
+            view.ledger.complain("O55", "a rejected request created a group".to_owned());
         }
         let living = view.ledger.members.keys().filter(|(group, _)| Some(*group) == self.judged).count();
         let is_stable =
@@ -113,7 +118,8 @@ impl Operator {
         if is_cleared {
             view.ledger.cleared.extend(self.judged);
         }
-        // As a command does, it looks for the coordinator each time.
+        // Report an error, so that the driver looks up the coordinator for each request, as a command-line tool
+        // does.
         UNANSWERED
     }
 }
@@ -126,7 +132,7 @@ fn describe(group: Group) -> GroupRequest {
             ..Default::default()
         });
     }
-    // With rebalances the answer describes groups that the broker assigns, too.
+    // With `include_rebalances`, the response also describes groups that use broker-side assignment.
     let request =
         wire::DescribeGroupsRequest { groups, include_rebalances: true, include_authorized_operations: true };
     GroupRequest::DescribeGroups(6, Arc::default(), request)
@@ -155,7 +161,9 @@ fn delete_offsets(group: Group, topic: &str) -> GroupRequest {
     })
 }
 
-/// Only a group without members takes it. It would give a free id to a classic group, which the share group must not meet.
+/// Builds an offset commit without a member id, which only a group without members accepts. For the share
+/// group, returns a describe request instead: the commit could create a classic group under the share group's
+/// id.
 fn commit_as_outsider(group: Group, topics: &Topics) -> GroupRequest {
     if group == Group::Share {
         return describe(group);

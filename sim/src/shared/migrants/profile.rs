@@ -1,4 +1,5 @@
-//! O54: the coordinator describes a member with all that it has said, although its later heartbeats leave that out.
+//! O54: checks that the coordinator's description of a member includes every field that the member has sent,
+//! although later heartbeats omit unchanged fields.
 
 use std::sync::Arc;
 
@@ -8,12 +9,12 @@ use highwater_protocol::messages as wire;
 use super::View;
 use super::member::{Membership, Protocol};
 
-/// What a member says of itself. Each type of group has some of the fields.
+/// The attributes that a member reports to its coordinator. Each type of group uses a subset of the fields.
 #[derive(Debug, Default, PartialEq)]
 struct Profile {
     instance_id: Option<String>,
     rack: Option<String>,
-    /// The node takes it from the connection.
+    /// Whether the description includes a client host, which the node derives from the connection.
     has_host: bool,
     names: Vec<String>,
     pattern: String,
@@ -22,7 +23,8 @@ struct Profile {
     tags: Vec<wire::StreamsKeyValue>,
 }
 
-/// `None` for a classic member, which says everything with each join.
+/// Builds a request that describes the member's group. Returns `None` for a classic member, which resends all
+/// fields with each join.
 pub(super) fn request(membership: &Membership, protocol: &Protocol) -> Option<GroupRequest> {
     let group_ids = vec![membership.group_id.clone()];
     match protocol {
@@ -54,12 +56,13 @@ pub(super) fn compare(membership: &Membership, protocol: &Protocol, view: &mut V
         let Membership { group_id, member_id, .. } = membership;
         view.ledger.complain(
             "O54",
-            format!("{member_id} of {group_id} has said {said:?}, and is described as {described:?}"),
+            format!("{member_id} of {group_id} sent {said:?}, but is described as {described:?}"),
         );
     }
 }
 
-/// The member in a description, if it has its own epoch there. A deposed coordinator may know an older one.
+/// Extracts the member's profile from a describe reply. Returns `None` unless the reply lists the member with
+/// its current epoch, since a deposed coordinator may have an older epoch.
 fn described(membership: &Membership, reply: GroupReply) -> Option<Profile> {
     let is_me = |member_id: &str, epoch: i32| member_id == membership.member_id && epoch == membership.epoch;
     match reply {

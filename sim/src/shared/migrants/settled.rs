@@ -1,4 +1,5 @@
-//! L4: after the faults each group has handed out exactly what the metadata have at the end.
+//! L4: checks that, after the faults, each group's assignment covers exactly the partitions or tasks in the
+//! final metadata.
 
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::Uuid;
@@ -8,7 +9,8 @@ use super::tasks::{FLEETING, Role, Source, Task, Topics};
 use super::{Group, Ledger, STANDBYS};
 
 impl Ledger {
-    /// The error names an oracle, and says what is still to happen.
+    /// L4: checks that every group has converged. An error contains the oracle's code and describes what has
+    /// not happened yet.
     pub(crate) fn is_settled(&self, topics: &Topics) -> Result<(), (&'static str, String)> {
         for &group in &self.groups {
             let of_group = self.members.iter().filter(|((of, _), _)| *of == group);
@@ -30,7 +32,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Each task runs once, each task with state has its standbys in other processes, and the members have even shares.
+    /// Checks that each Streams task is active on exactly one member, that each stateful task has as many
+    /// standbys as the other processes allow, and that the active tasks are balanced.
     fn tasks_run(&self, members: &[&Standing], topics: &Topics) -> Result<(), String> {
         let tasks = self.topology.tasks(topics);
         let processes: SortedSet<_> = members.iter().map(|member| &member.process).collect();
@@ -61,10 +64,11 @@ impl Ledger {
 fn have_one_epoch(members: &[&Standing]) -> Result<(), String> {
     let is_at_rest =
         |member: &&Standing| member.epoch > 0 && !member.is_busy && member.epoch == members[0].epoch;
-    if members.iter().all(is_at_rest) { Ok(()) } else { Err("members are on their way".to_owned()) }
+    if members.iter().all(is_at_rest) { Ok(()) } else { Err("members are still rebalancing".to_owned()) }
 }
 
-/// Each partition that somebody subscribes to has a reader, and at most so many. Nobody reads anything else.
+/// Checks that each subscribed partition has between 1 and `readers_max` subscribers that read it, and that no
+/// member reads any other partition.
 fn partitions_have_readers(members: &[&Standing], topics: &Topics, readers_max: usize) -> Result<(), String> {
     let fleeting = [Source::Fleeting(topics.id(FLEETING)), Source::Fleeting(Uuid::ZERO)];
     let mut accounted = 0;
@@ -88,7 +92,7 @@ fn partitions_have_readers(members: &[&Standing], topics: &Topics, readers_max: 
         }
     }
     if members.iter().map(|member| member.working.len()).sum::<usize>() != accounted {
-        return Err(format!("a member reads what it has not subscribed to, or what is not among {topics:?}"));
+        return Err(format!("a member reads a partition that it has not subscribed to, or that is not in {topics:?}"));
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! A thread of a Kafka Streams application (KIP-1071). It runs tasks, restores copies of their state, and says how far it is.
+//! A simulated thread of a Kafka Streams application (KIP-1071). It runs tasks, restores their state from the
+//! changelog, and reports its restore progress.
 
 use std::time::Duration;
 
@@ -16,26 +17,29 @@ use crate::shared::rng::Rng;
 
 const REPARTITION: &str = "copier-repartition";
 const CHANGELOG: &str = "copier-changelog";
-/// The topics that the broker creates for a topology.
+/// The internal topics that the broker creates for a topology.
 pub(super) const INTERNAL_TOPICS: [&str; 2] = [REPARTITION, CHANGELOG];
 
-/// The partitions of both internal topics of [`Topology::Counting`].
+/// The partition count of both internal topics of [`AppTopology::Counting`].
 const COUNTING_PARTITIONS: i32 = 3;
-/// The end of each changelog. It is far beyond `acceptable.recovery.lag`.
+/// The simulated end offset of every changelog partition. It far exceeds `acceptable.recovery.lag`.
 const CHANGELOG_END: i64 = 1000;
 const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
 
-/// What an application computes. Subtopology 0 reads the main topic and has no state. Subtopology 1 has state.
+/// The topology of a simulated Streams application. Subtopology 0 reads the main topic and is stateless.
+/// Subtopology 1, if present, is stateful.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Topology {
-    /// Subtopology 1 reads a repartition topic with a fixed number of partitions.
+    /// A topology whose subtopology 1 reads a repartition topic with a fixed partition count.
     #[default]
     Counting,
-    /// The internal topics get as many partitions as the main topic has. No task runs after that one has grown.
+    /// A topology whose internal topics get the main topic's partition count. No task can run once the main
+    /// topic has gained partitions.
     Joining,
-    /// Only subtopology 0.
+    /// A topology with only the stateless subtopology 0.
     Filtering,
-    /// Only subtopology 0, which joins the main topic with one that may be missing or have other partitions.
+    /// A topology with only subtopology 0, which joins the main topic with a topic that may be missing or have
+    /// a different partition count.
     Merging,
 }
 
@@ -74,11 +78,13 @@ impl Topology {
         wire::StreamsTopology { epoch: 1, subtopologies: vec![second, first] }
     }
 
-    /// The tasks that must run in the end, and whether each has state. Only for topologies with two parts.
+    /// Returns the tasks that must be running at the end of the run, and whether each is stateful. Valid only
+    /// for topologies with two subtopologies.
     pub(super) fn tasks(self, topics: &Topics) -> Vec<(Task, bool)> {
         let main = topics.partitions(&topics.main);
         let stateful = if self == Self::Counting { COUNTING_PARTITIONS } else { main };
-        // A missing internal topic is no excuse, because the broker creates it.
+        // No task can run if an internal topic has the wrong partition count. A missing internal topic is fine,
+        // because the broker creates it.
         if INTERNAL_TOPICS.iter().any(|name| ![0, stateful].contains(&topics.partitions(name))) {
             return Vec::new();
         }
@@ -88,25 +94,28 @@ impl Topology {
     }
 }
 
+/// The values last sent in the optional fields of a streams group heartbeat.
 #[derive(Debug, Default)]
 struct SentFields {
-    /// All that never changes.
+    /// Tracks whether the fields that never change, such as the topology and process id, were sent.
     settings: Sent<()>,
     owned: Sent<Tasks>,
     offsets: Sent<Vec<(i32, i64)>>,
 }
 
+/// The protocol state of a simulated member of a streams group.
 #[derive(Debug)]
 pub(super) struct Streams {
     topology: Topology,
     pub(super) process_id: String,
     pub(super) endpoint: Option<wire::StreamsEndpoint>,
     pub(super) tags: Vec<wire::StreamsKeyValue>,
-    /// Older clients do not say how far they have restored, and get no warm-up tasks.
+    /// Whether the member reports its restore progress. Older clients do not, and therefore receive no warm-up
+    /// tasks.
     reports_offsets: bool,
-    /// Whether it may ask all members to stop when it leaves.
+    /// Whether the member may request a shutdown of the entire application when it leaves.
     may_stop_all: bool,
-    /// When its copy of each task with state has caught up.
+    /// The time at which the member finishes restoring each stateful task, by partition.
     restored_at: SortedMap<i32, Instant>,
     endpoints_epoch: i32,
     sent: SentFields,
@@ -114,7 +123,7 @@ pub(super) struct Streams {
 
 impl Streams {
     pub(super) fn new(topology: Topology, may_stop_all: bool, rng: &mut Rng) -> Self {
-        // There are fewer processes than members.
+        // There are fewer processes than members, so some members share a process.
         let process = rng.below(3);
         let zone = wire::StreamsKeyValue { key: "zone".into(), value: process.to_string() };
         Self {
@@ -139,7 +148,7 @@ impl Streams {
         rng: &mut Rng,
     ) -> GroupRequest {
         let mut request = self.bare(membership, membership.epoch);
-        // Java's client sends these only when it joins.
+        // The Java client sends these fields only when it joins.
         if self.sent.settings.if_changed(&()).is_some() && membership.epoch == 0 {
             request.topology = Some(self.topology.on_the_wire(view.topics));
             request.rack_id.clone_from(&membership.rack);
@@ -165,7 +174,8 @@ impl Streams {
         GroupRequest::StreamsHeartbeat(HeartbeatContext::default(), Box::new(request))
     }
 
-    /// Returns how far it has read the changelog of each task with state.
+    /// Advances the simulated state restoration, and returns the partition and changelog offset of each
+    /// stateful task.
     fn restore(&mut self, working: &Tasks, now: Instant, rng: &mut Rng) -> Vec<(i32, i64)> {
         let stateful = || working.iter().filter(|task| task.source == Source::Subtopology(1));
         self.restored_at.retain(|partition, _| stateful().any(|task| task.partition == *partition));
@@ -211,7 +221,7 @@ impl Streams {
         let assigned = match (answer.active_tasks, answer.standby_tasks, answer.warmup_tasks) {
             (Some(active), Some(standby), Some(warmup)) => Some(tasks_of([active, standby, warmup])),
             (None, None, None) => None,
-            lists => panic!("Java's client takes all three lists of tasks or none: {lists:?}"),
+            lists => panic!("the Java client requires all three task lists or none: {lists:?}"),
         };
         let may_be_awaited =
             self.sent.owned.claims_more_than(assigned.as_ref().unwrap_or(&membership.assigned));

@@ -1,6 +1,8 @@
-//! O56: when a group changes its protocol, the coordinator takes over what the members hold.
+//! O56: checks that the coordinator preserves the members' epochs and partitions when a group migrates between
+//! the classic and consumer protocols.
 //!
-//! O52 notices a partition that was left out only if another member gets it in time. This oracle compares at once.
+//! O52 detects a dropped partition only if another member receives it soon enough. This oracle compares the
+//! state immediately after the migration.
 
 use highwater_core::coordinator::group::GroupDurable;
 use highwater_core::time::Instant;
@@ -13,7 +15,7 @@ use super::{Group, Ledger};
 
 const GROUP: Group = Group::Consumers;
 
-/// The protocol by which a coordinator's log has the group.
+/// The protocol of the migrating consumer group, according to a coordinator's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoggedAs {
     Classic,
@@ -21,7 +23,7 @@ pub(crate) enum LoggedAs {
 }
 
 impl LoggedAs {
-    /// `None` if this log does not have the group.
+    /// Returns the group's protocol in `durable`, or `None` if `durable` does not contain the group.
     pub(crate) fn of(durable: &GroupDurable) -> Option<Self> {
         if durable.assigned.get(GROUP.id()).is_some_and(|group| group.exists()) {
             return Some(Self::Consumer);
@@ -31,7 +33,8 @@ impl LoggedAs {
 }
 
 impl Ledger {
-    /// Judges the committed state of a group that has just changed its protocol.
+    /// O56: checks the committed state of a group that has just changed its protocol against the members' own
+    /// epochs and partitions.
     pub(crate) fn judge_takeover(
         &self,
         durable: &GroupDurable,
@@ -39,13 +42,14 @@ impl Ledger {
         now: Instant,
     ) -> Result<(), String> {
         for ((_, number), standing) in self.members.iter().filter(|((group, _), _)| *group == GROUP) {
-            // One that has missed a deadline may work on anything.
+            // A member that may have missed a deadline can own anything.
             if now >= standing.safe_until {
                 continue;
             }
             let Some((epoch, partitions)) = logged(durable, standing, topics) else { continue };
             let mut of_main = standing.working.iter().filter(|task| task.source == Source::Main);
-            // A classic group gives out a generation at the join, and logs it at the sync. That may be before the change commits.
+            // A classic group issues a generation at the join but logs it only at the sync. The join may
+            // precede the commit of the migration.
             let has_joined_since = LoggedAs::of(durable) == Some(LoggedAs::Classic)
                 && standing.is_busy
                 && standing.epoch == epoch + 1;
@@ -53,7 +57,7 @@ impl Ledger {
                 || of_main.any(|task| !partitions.contains(&task.partition))
             {
                 return Err(format!(
-                    "{GROUP:?} has changed to {:?}, and took member {number} over in epoch {epoch} with {partitions:?}; it is {standing:?}",
+                    "{GROUP:?} has changed to {:?}, and migrated member {number} in epoch {epoch} with {partitions:?}; the member's state is {standing:?}",
                     LoggedAs::of(durable)
                 ));
             }
@@ -62,7 +66,8 @@ impl Ledger {
     }
 }
 
-/// A member's epoch and its partitions of the main topic. O53 judges a member that is missing.
+/// Returns a member's epoch and its partitions of the main topic according to `durable`. Returns `None` for a
+/// missing member, which O53 checks instead.
 fn logged(durable: &GroupDurable, member: &Standing, topics: &Topics) -> Option<(i32, Vec<i32>)> {
     if LoggedAs::of(durable)? == LoggedAs::Consumer {
         return durable.assigned.get(GROUP.id())?.holdings(&member.member_id, topics.id(&topics.main).0);

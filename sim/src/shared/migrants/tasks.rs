@@ -1,4 +1,5 @@
-//! What members work on, and what they know of topics.
+//! The units of work of simulated members (partitions and Streams tasks), their subscriptions, and their topic
+//! metadata.
 
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Uuid;
@@ -6,15 +7,16 @@ use highwater_protocol::Uuid;
 use super::streams::INTERNAL_TOPICS;
 use crate::shared::rng::Rng;
 
-/// A topic that the operator creates, grows, deletes and creates again.
+/// The name of a topic that the operator repeatedly creates, expands and deletes.
 pub(super) const FLEETING: &str = "migrants";
 
-/// A topic, or a part of a topology.
+/// The topic or Streams subtopology that a task belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// The topic that producers write to. It is never deleted.
+    /// The main topic, which producers write to and which is never deleted.
     Main,
-    /// One of the topics that were called [`FLEETING`]. Classic members know no id, and have zeros here.
+    /// One incarnation of the topic [`TRANSIENT_TOPIC`], by topic id. Classic members know no topic ids and use
+    /// the zero id.
     Fleeting(Uuid),
     Subtopology(u8),
 }
@@ -26,7 +28,7 @@ pub(super) enum Role {
     Warmup,
 }
 
-/// A partition, or a task of a streams group.
+/// A unit of assignment: a topic partition, or a task of a streams group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Task {
     pub(super) source: Source,
@@ -45,13 +47,14 @@ impl Task {
         Self::active(self.source, self.partition)
     }
 
-    /// Whether two members mean the same by it. They may mean different topics with the name [`FLEETING`].
+    /// Whether the task denotes the same partition for all members. This is false for [`TRANSIENT_TOPIC`],
+    /// because members may know different incarnations of that topic.
     pub(super) const fn is_lasting(self) -> bool {
         !matches!(self.source, Source::Fleeting(_))
     }
 }
 
-/// The partitions of each source, among the tasks in one role.
+/// Groups the partitions of the tasks that have `role` by their source.
 pub(super) fn by_source(tasks: &Tasks, role: Role) -> SortedMap<Source, Vec<i32>> {
     let mut sources = SortedMap::<_, Vec<_>>::new();
     for task in tasks.iter().filter(|task| task.role == role) {
@@ -60,28 +63,29 @@ pub(super) fn by_source(tasks: &Tasks, role: Role) -> SortedMap<Source, Vec<i32>
     sources
 }
 
-/// The topics of these clients, as some metadata show them.
+/// A snapshot of the metadata of the topics that the group membership workload uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Topics {
     pub(super) main: String,
-    /// The id and the number of partitions of each.
+    /// The id and partition count of each topic, by name.
     known: SortedMap<String, (Uuid, i32)>,
 }
 
 impl Topics {
-    /// Picks them from all topics. `None` while the main topic is missing.
+    /// Selects the workload's topics from `all`, the name, id and partition count of every topic. Returns
+    /// `None` if the main topic does not exist yet.
     pub(crate) fn new<'a>(main: &str, all: impl Iterator<Item = (&'a str, Uuid, i32)>) -> Option<Self> {
         let ours = all.filter(|(name, ..)| [main, FLEETING].contains(name) || INTERNAL_TOPICS.contains(name));
         let known: SortedMap<_, _> = ours.map(|(name, id, count)| (name.to_owned(), (id, count))).collect();
         known.contains_key(main).then(|| Self { main: main.to_owned(), known })
     }
 
-    /// Zeros for a topic that does not exist.
+    /// Returns the topic's id, or the zero id if the topic does not exist.
     pub(super) fn id(&self, name: &str) -> Uuid {
         self.known.get(name).map_or(Uuid::ZERO, |(id, _)| *id)
     }
 
-    /// 0 for a topic that does not exist.
+    /// Returns the topic's partition count, or 0 if the topic does not exist.
     pub(super) fn partitions(&self, name: &str) -> i32 {
         self.known.get(name).map_or(0, |(_, count)| *count)
     }
@@ -94,7 +98,7 @@ impl Topics {
         if name == self.main { Source::Main } else { Source::Fleeting(Uuid::ZERO) }
     }
 
-    /// The name and id of the topic that a consumer means.
+    /// Returns the name and id of the topic that tasks of `source` consume and commit offsets for.
     pub(super) fn topic_of(&self, source: Source) -> (&str, Uuid) {
         match source {
             Source::Fleeting(id) => (FLEETING, id),
@@ -104,7 +108,7 @@ impl Topics {
     }
 }
 
-/// Which of the two topics a list of names, or a pattern, selects.
+/// Specifies whether a subscription, by names or by pattern, includes the main topic and the transient topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Selection {
     pub(super) has_main: bool,
@@ -123,7 +127,7 @@ impl Selection {
         }
     }
 
-    /// In the order of the alphabet, with a topic that never exists.
+    /// Returns the selected topic names in sorted order, including the name of a topic that never exists.
     pub(super) fn names(self, topics: &Topics) -> Vec<String> {
         let mut names = vec!["absent".to_owned()];
         names.extend(self.has_main.then(|| topics.main.clone()));
@@ -132,7 +136,8 @@ impl Selection {
         names
     }
 
-    /// As an application may give them: in another order, and one of them twice.
+    /// Returns the selected topic names as an application might pass them: in reverse order, and with one
+    /// duplicate.
     pub(super) fn untidy_names(self, topics: &Topics) -> Vec<String> {
         let mut names = self.names(topics);
         names.reverse();
@@ -140,7 +145,9 @@ impl Selection {
         names
     }
 
-    /// Each alternative is the beginning of other topics' names, which must not fit. Empty if nothing is selected.
+    /// Returns a regular expression for the selected topics, or an empty string if none is selected. Each
+    /// alternative also matches a prefix of other topics' names, which the coordinator must not treat as a
+    /// match.
     pub(super) fn pattern(self, topics: &Topics) -> String {
         let mut alternatives = Vec::new();
         alternatives.extend(self.has_main.then(|| format!("({})+", topics.main)));

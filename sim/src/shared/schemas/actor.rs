@@ -1,4 +1,4 @@
-//! What one client of the registry does next.
+//! A simulated schema registry client, which chooses random reads or writes.
 
 use super::call::{Answer, Ask, Call, Outcome, Purpose, Subject};
 use super::model::{Level, Schema};
@@ -6,31 +6,32 @@ use super::subject::Sighting;
 use super::{Complaint, Ledger};
 use crate::shared::rng::Rng;
 
-/// Of a thousand runs that may have these clients, so many do.
+/// The probability, in permille, that a run that allows schema registry clients actually has them.
 const RUNS_PERMILLE: u32 = 600;
 
 const WRITERS: usize = 3;
 const READERS: usize = 2;
 
-/// Writers wake together at multiples of this time, so that their requests overlap.
+/// All writers send their requests at multiples of this interval, so that the requests overlap.
 const BEAT_MS: u64 = 200;
 
-/// The generation of the subject to which each writer adds a version after the faults.
+/// The generation of the subject in which each writer registers a final version after the faults end.
 const LAST_GENERATION: u64 = u64::MAX;
 
-/// A writer or a reader. It has one request under way at most.
+/// A simulated schema registry client: a writer or a reader. It has at most one request in flight.
 #[derive(Debug)]
 pub(crate) struct Actor {
     rng: Rng,
     is_writer: bool,
-    /// What it asks next, without a rest.
+    /// The operation to send next instead of a random one: a follow-up to the last operation, or a retry.
     follow_up: Option<Ask>,
-    /// From now on it repeats each request until that is answered.
+    /// Whether the client is in the run's final phase, in which it retries each request until the registry
+    /// answers it.
     is_ending: bool,
 }
 
 impl Actor {
-    /// The clients of a run; none in some runs.
+    /// Creates the registry clients of a run. Some runs randomly have none.
     pub(crate) fn all(rng: &mut Rng, ledger: &mut Ledger) -> Vec<Self> {
         if !rng.happens(RUNS_PERMILLE) {
             return Vec::new();
@@ -41,7 +42,8 @@ impl Actor {
         (0..ledger.working).map(actor).collect()
     }
 
-    /// Its next request. After `None` it has finished, and must not be asked again.
+    /// Returns the client's next request. `None` means that the client has finished, and this method must not
+    /// be called again.
     pub(crate) fn next(&mut self, ledger: &mut Ledger) -> Option<Call> {
         if ledger.is_ending() && !self.is_ending {
             self.is_ending = true;
@@ -61,7 +63,8 @@ impl Actor {
         Some(ledger.begin(ask?))
     }
 
-    /// Takes the answer to its request, or the news that none will come. Returns whether a leader has answered.
+    /// Checks the response to `call` (`None` if no response will arrive) and plans a follow-up. Returns whether
+    /// the registry's leader answered the call.
     pub(crate) fn told(
         &mut self,
         ledger: &mut Ledger,
@@ -82,7 +85,7 @@ impl Actor {
         Ok(is_answered)
     }
 
-    /// How long it rests before its next request.
+    /// Returns the delay before the client's next request, in milliseconds.
     pub(crate) fn rest_ms(&mut self, now_ms: u64) -> u64 {
         if self.is_ending {
             self.rng.within(5, 30)
@@ -110,7 +113,7 @@ impl Actor {
             4 => self.draw_deletion(ledger, parts),
             5 | 6 => Ask::Register(parts, Schema::Part(self.rng.below(4))),
             7 | 8 => self.draw_import(ledger, of(Purpose::Imported)),
-            // A schema that the subject has, or has had.
+            // Register a schema that the subject has or once had.
             9 if let Some(seen) = self.draw_sighting(ledger, orders) => Ask::Register(orders, seen.schema),
             _ => {
                 let part = if self.rng.happens(250) { self.draw_sighting(ledger, parts) } else { None };
@@ -122,7 +125,8 @@ impl Actor {
         }
     }
 
-    /// Mostly deletes the highest version, whose number a registry could easily give again.
+    /// Returns a request to delete one version of `subject`. It usually targets the highest version, whose
+    /// number a faulty registry could easily reuse.
     fn draw_deletion(&mut self, ledger: &Ledger, subject: Subject) -> Ask {
         let lowest = if subject.purpose == Purpose::Lasting { 2 } else { 1 };
         let highest = sightings(ledger, subject).iter().map(|seen| seen.version).fold(lowest, i32::max);
@@ -130,7 +134,8 @@ impl Actor {
         Ask::Delete { subject, version: Some(version), is_permanent: self.rng.happens(200) }
     }
 
-    /// Asks for an id that is taken, or for one of those that other writers are about to get.
+    /// Returns an import request with an id that is already in use or that other writers are about to receive.
+    /// If `subject` is not in import mode yet, returns the request that enables the mode.
     fn draw_import(&mut self, ledger: &Ledger, subject: Subject) -> Ask {
         if !ledger.subjects.get(&subject).is_some_and(|history| history.is_importing) {
             return Ask::BeginImport(subject);

@@ -1,4 +1,5 @@
-//! What clients ask of the registry, as a call of its REST API, and what comes back.
+//! The operations of simulated schema registry clients, their encoding as REST requests, and the classification
+//! of the responses.
 
 use super::model::{Level, Schema};
 use bytes::Bytes;
@@ -6,21 +7,23 @@ use highwater_protocol::messages::SchemaRegistryRequest;
 use serde_json::{Value, json};
 use std::fmt;
 
-/// What clients do with a subject.
+/// The way in which clients use a subject. The variant's name is part of the subject's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
-    /// Its first version is never deleted, so no number may ever come twice.
+    /// A subject whose first version is never deleted, so the registry must never reuse a version number.
     Lasting,
-    /// Any version may be deleted, and the whole subject.
+    /// A subject of which clients may delete any version, or all versions at once.
     Passing,
-    /// The other subjects reference its versions.
+    /// A subject whose versions the schemas of other subjects reference.
     Parts,
-    /// It is in import mode: clients choose ids and versions.
+    /// A subject in import mode, in which clients choose the ids and versions.
     Imported,
 }
 
-/// A change without an answer may take effect at any later time, and the oracles can say less of its subject from then on. So clients
-/// go on to a new generation of subjects now and then.
+/// Identifies a subject of the workload by generation and purpose.
+///
+/// An unanswered write may take effect at any later time, which weakens the oracles for that subject. Clients
+/// therefore move to a new generation of subjects periodically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     pub(super) generation: u64,
@@ -33,6 +36,7 @@ impl fmt::Display for Subject {
     }
 }
 
+/// An operation that a simulated client requests from the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ask {
     Register(Subject, Schema),
@@ -44,27 +48,27 @@ pub(super) enum Ask {
     },
     BeginImport(Subject),
     SetLevel(Subject, Level),
-    /// Without a version, the whole subject.
+    /// Deletes one version, or the entire subject if `version` is `None`.
     Delete {
         subject: Subject,
         version: Option<i32>,
         is_permanent: bool,
     },
     LookUp(Subject, Schema),
-    /// Without a number, the latest.
+    /// Reads one version of a subject, or the latest version if the number is `None`.
     Version(Subject, Option<i32>),
     Versions(Subject),
     Level(Subject),
     ById(i32),
-    /// The GUID, and an id that has it.
+    /// Reads a schema by GUID. The second field is a schema id known to have that GUID.
     ByGuid(String, i32),
 }
 
-/// A request that has left its client.
+/// A registry operation that a client has sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(super) ask: Ask,
-    /// When it left, on the ledger's clock.
+    /// The send time, on the logical clock of `SchemaHistory`.
     pub(super) began: u64,
 }
 
@@ -103,22 +107,22 @@ impl Call {
     }
 }
 
-/// The status and the body of a response.
+/// The HTTP status and body of a schema registry response.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: Bytes,
 }
 
-/// What an answer says.
+/// The outcome of a registry call, as derived from its response or the lack of one.
 #[derive(Debug)]
 pub(super) enum Outcome {
     Done(Value),
-    /// With this `error_code`.
+    /// The registry rejected the call with this `error_code`.
     Refused(i64),
-    /// No leader has taken the call.
+    /// No leader accepted the call, so it had no effect.
     Untried,
-    /// A change may still take effect.
+    /// No response arrived, or the write was not confirmed. A write may still take effect.
     Unknown,
 }
 
@@ -132,7 +136,7 @@ impl Outcome {
         if answer.status == 200 {
             return Self::Done(body);
         }
-        // The first change creates the registry's topic, which fails while too few brokers are alive.
+        // The first write creates the registry's topic, which fails while too few brokers are alive.
         let lacks_topic =
             body["message"].as_str().is_some_and(|message| message.contains("cannot be created"));
         match body["error_code"].as_i64().unwrap_or_default() {
@@ -145,7 +149,7 @@ impl Outcome {
 }
 
 impl Ask {
-    /// Whether a registry may ever refuse this request with this code.
+    /// Whether `code` is an error code with which a correct registry can reject this operation.
     pub(super) fn may_get(&self, code: i64) -> bool {
         let is_missing = (40401..=40403).contains(&code);
         let lacks_reference = |schema: &Schema| code == 42201 && schema.part().is_some();

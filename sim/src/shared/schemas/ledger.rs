@@ -1,4 +1,5 @@
-//! All that the registry's clients were told, and the verdict on each new answer.
+//! The history of the schema registry clients' requests and responses, and the oracles that check each new
+//! response against it.
 
 use super::Complaint;
 use super::call::{Answer, Ask, Call, Outcome, Subject};
@@ -7,56 +8,58 @@ use super::subject::{Deletion, Sighting, Span, SubjectHistory};
 use highwater_core::sorted::SortedMap;
 use serde_json::Value;
 
-/// After so many changes, clients go on to new subjects.
+/// The number of writes after which clients move to a new generation of subjects.
 const CHANGES_PER_GENERATION: u64 = 60;
 
-/// A run does not end before so many registrations were acknowledged.
+/// The minimum number of acknowledged registrations before a run may end.
 const REGISTRATIONS_MIN: u64 = 3;
 
-/// See the [module](self).
+/// The history of all schema registry calls in a run, against which the oracles O66 to O69 check each response.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Whether the faults are over.
+    /// Whether fault injection has ended.
     pub(crate) is_calm: bool,
-    /// How many registrations were acknowledged.
+    /// The number of acknowledged schema registrations.
     pub(crate) registrations: u64,
-    /// How many clients have not finished.
+    /// The number of registry clients that have not finished.
     pub(super) working: usize,
-    /// Ticks whenever a request begins or ends.
+    /// A logical clock, which increments whenever a request starts or ends.
     clock: u64,
     changes: u64,
     pub(super) subjects: SortedMap<Subject, SubjectHistory>,
-    /// The schemas that clients have sent, by their JSON.
+    /// The schemas that clients have sent, keyed by `schema_key`.
     sent: SortedMap<String, Schema>,
-    /// The schema and the GUID of each id.
+    /// The schema and GUID observed for each schema id.
     pub(super) ids: SortedMap<i32, (Schema, String)>,
-    /// What is still to be read at the end; `None` before that.
+    /// The verification reads that remain at the end of the run. `None` until the first of them is requested.
     last_reads: Option<Vec<Ask>>,
 }
 
 fn number(value: &Value) -> Result<i32, Complaint> {
     let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
-    number.ok_or_else(|| ("O68", format!("the answer has {value} in the place of a number")))
+    number.ok_or_else(|| ("O68", format!("the response has {value} instead of a number")))
 }
 
-/// An array of numbers, or a single one.
+/// Parses a JSON array of numbers, or a single number. Any other value violates O68.
 fn numbers(value: &Value) -> Result<Vec<i32>, Complaint> {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().map(number).collect()
 }
 
-/// What tells the schema of a request or an answer from all others.
+/// Returns a key that uniquely identifies the schema in a request or response body: its text and its
+/// references.
 fn identity(body: &Value) -> String {
     format!("{} {}", body["schema"], body["references"])
 }
 
 impl Ledger {
-    /// Whether the run has clients of the registry.
+    /// Whether any registry client has sent a request in this run.
     #[cfg(madsim)]
     pub(crate) const fn is_used(&self) -> bool {
         self.clock > 0
     }
 
-    /// L8: after the faults the registry takes schemas, and answers for all that it has acknowledged.
+    /// L8: checks that all clients have finished, which requires that after the faults the registry accepts
+    /// schemas and serves everything that it acknowledged.
     pub(crate) fn is_settled(&self) -> Result<(), Complaint> {
         if self.working == 0 {
             return Ok(());
@@ -65,7 +68,7 @@ impl Ledger {
         Err((
             "L8",
             format!(
-                "{working} clients of the registry still wait; it has acknowledged {registrations} schemas"
+                "{working} clients of the registry still wait; the registry has acknowledged {registrations} schemas"
             ),
         ))
     }
@@ -74,12 +77,14 @@ impl Ledger {
         self.changes / CHANGES_PER_GENERATION
     }
 
-    /// Whether clients begin no more work.
+    /// Whether the run is in its final phase: the faults have ended and enough registrations were acknowledged,
+    /// so clients start no more random operations.
     pub(super) const fn is_ending(&self) -> bool {
         self.is_calm && self.registrations >= REGISTRATIONS_MIN
     }
 
-    /// The next of the last reads, which ask for every subject and every id.
+    /// Returns the next of the final verification reads, which cover every subject and every schema id. Returns
+    /// `None` when no read remains.
     pub(super) fn last_read(&mut self) -> Option<Ask> {
         let all = || {
             let subjects =
@@ -93,7 +98,7 @@ impl Ledger {
         self.subjects.entry(subject).or_default()
     }
 
-    /// A request leaves its client.
+    /// Records that a client sends `operation`, and returns the call to deliver.
     pub(super) fn begin(&mut self, ask: Ask) -> Call {
         self.clock += 1;
         let began = self.clock;
@@ -121,7 +126,7 @@ impl Ledger {
         Call { ask, began }
     }
 
-    /// A request is answered, or its client has given up.
+    /// Records and checks the response to `call`. `response` is `None` if the client gave up waiting.
     pub(super) fn end(&mut self, call: &Call, answer: Option<&Answer>) -> Result<Outcome, Complaint> {
         self.clock += 1;
         let outcome = Outcome::of(answer);
@@ -141,7 +146,7 @@ impl Ledger {
         Ok(outcome)
     }
 
-    /// A change has had no effect.
+    /// Removes a level change or deletion from the history, because it is known to have had no effect.
     fn forget(&mut self, &Call { ref ask, began }: &Call) {
         match *ask {
             Ask::SetLevel(subject, _) => self.subject(subject).levels.retain(|(_, span)| span.began != began),
@@ -152,10 +157,11 @@ impl Ledger {
         }
     }
 
-    /// O68: a refusal misses nothing that was acknowledged.
+    /// O68: checks that the error code is valid for the operation, and that the rejection does not contradict
+    /// an acknowledged version.
     fn refused(&mut self, &Call { ref ask, began }: &Call, code: i64) -> Result<(), Complaint> {
         if !ask.may_get(code) {
-            return Err(("O68", "the registry has no reason for this refusal".to_owned()));
+            return Err(("O68", "the registry has no reason for this rejection".to_owned()));
         }
         let missed = match *ask {
             Ask::Register(subject, schema) | Ask::LookUp(subject, schema) => {
@@ -171,7 +177,7 @@ impl Ledger {
             Ask::Version(subject, None) | Ask::Versions(subject) => {
                 self.subject(subject).certain(began).next()
             }
-            // The id of a soft-deleted version still reads records.
+            // A soft-deleted version must still be readable by id, so that records can be decoded.
             Ask::ById(id) | Ask::ByGuid(_, id) => self.subjects.values().find_map(|history| {
                 let mut sightings = history.sightings.iter();
                 sightings.find(|seen| {
@@ -189,7 +195,7 @@ impl Ledger {
             Ask::Register(subject, schema) | Ask::LookUp(subject, schema) => {
                 self.registrations += u64::from(matches!(ask, Ask::Register(..)));
                 let seen = self.see(subject, body, began)?;
-                demand("O66", seen.schema == schema, "the answer has another schema")?;
+                demand("O66", seen.schema == schema, "the response has a different schema")?;
                 let history = self.subject(subject);
                 let is_twin = |known: &Sighting| known.schema == schema && known.version != seen.version;
                 let has_twin = !history.is_importing && history.certain(began).any(is_twin);
@@ -209,7 +215,7 @@ impl Ledger {
                     Some(wanted) => version == wanted,
                     None => self.subject(subject).certain(began).all(|seen| seen.version <= version),
                 };
-                demand("O68", is_right, "the answer has the wrong version")
+                demand("O68", is_right, "the response has the wrong version")
             }
             Ask::Versions(subject) => {
                 let (listed, history) = (numbers(body)?, self.subject(subject));
@@ -230,14 +236,15 @@ impl Ledger {
             }
             Ask::SetLevel(subject, _) => {
                 let own = self.subject(subject).levels.iter_mut().find(|(_, span)| span.began == began);
-                own.expect("it was noted when it began").1.ended = Some(now);
+                own.expect("the level change was recorded when it was sent").1.ended = Some(now);
                 Ok(())
             }
             Ask::Delete { subject, .. } => self.deleted(subject, numbers(body)?, began),
         }
     }
 
-    /// O68: a deletion finds the versions that reference what it deletes.
+    /// Records an acknowledged deletion of `versions`, and checks that no existing version references one of
+    /// them (O68).
     fn deleted(&mut self, subject: Subject, versions: Vec<i32>, began: u64) -> Result<(), Complaint> {
         let loses_part = |seen: &Sighting| {
             seen.schema.part().is_some_and(|(parts, version)| parts == subject && versions.contains(&version))
@@ -245,13 +252,13 @@ impl Ledger {
         let is_referenced = self.subjects.values().flat_map(|history| history.certain(began)).any(loses_part);
         let now = self.clock;
         let own = self.subject(subject).deletions.iter_mut().find(|deletion| deletion.span.began == began);
-        let own = own.expect("it was noted when it began");
+        let own = own.expect("the deletion was recorded when it was sent");
         own.span.ended = Some(now);
         own.deleted = versions;
-        demand("O68", !is_referenced, "a version is deleted that another one references")
+        demand("O68", !is_referenced, "a referenced version was deleted")
     }
 
-    /// Takes note of an answer that has a version.
+    /// Checks and records the subject version that a response body contains.
     fn see(&mut self, subject: Subject, body: &Value, began: u64) -> Result<Sighting, Complaint> {
         let id = number(&body["id"])?;
         let schema = self.see_id(id, body)?;
@@ -260,14 +267,14 @@ impl Ledger {
         Ok(seen)
     }
 
-    /// O66: an id has one schema and one GUID.
+    /// O66: checks that schema id `id` always has the same schema and GUID, and returns the schema.
     fn see_id(&mut self, id: i32, body: &Value) -> Result<Schema, Complaint> {
         let (Some(&schema), Some(guid)) = (self.sent.get(&identity(body)), body["guid"].as_str()) else {
-            return Err(("O66", "nobody has registered this schema, or it has no GUID".to_owned()));
+            return Err(("O66", "no client registered this schema, or it has no GUID".to_owned()));
         };
         let known = self.ids.entry(id).or_insert_with(|| (schema, guid.to_owned()));
         if known.0 != schema || known.1 != guid {
-            return Err(("O66", format!("id {id} has meant {known:?}")));
+            return Err(("O66", format!("id {id} previously identified {known:?}")));
         }
         Ok(schema)
     }

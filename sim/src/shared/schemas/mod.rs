@@ -1,7 +1,8 @@
-//! The clients of the schema registry, and the oracles that judge its answers (O66 to O69).
+//! Simulated clients of the schema registry, and the oracles that check the registry's responses (O66 to O69).
 //!
-//! Both simulators run them. They know only the REST API: an [`Actor`] names its next [`Call`], a carrier takes it to a node, and
-//! the [`Ledger`] holds the answer against all earlier ones.
+//! Both drivers run these clients, which use only the REST API. A [`RegistryActor`] returns its next
+//! [`RegistryCall`], the driver delivers the call to a node, and the [`SchemaHistory`] checks the response
+//! against all earlier responses.
 
 mod actor;
 mod call;
@@ -13,8 +14,8 @@ pub(crate) use actor::Actor;
 pub(crate) use call::{Answer, Call};
 pub(crate) use ledger::Ledger;
 
-/// Keeps the draws of these clients apart from all others of a seed.
+/// XORed into the run's seed to give the registry clients their own random stream.
 pub(crate) const DRAWS: u64 = 0x5343_4845_4d41_5300;
 
-/// The code of an oracle, and what it has seen.
+/// A violation: the oracle's code, and a description of what the oracle observed.
 pub(crate) type Complaint = (&'static str, String);

@@ -1,4 +1,5 @@
-//! The few Avro schemas that clients register, and which of them fit each other. The verdicts owe nothing to the product's code.
+//! A model of the small set of Avro schemas that simulated clients register, and of their compatibility. The
+//! model is independent of the broker's compatibility code.
 
 use super::call::Subject;
 use crate::shared::rng::Rng;
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 
 const FIELD_NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// The type of a field.
+/// The Avro type of a record field in a model schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Type {
     Int,
@@ -20,16 +21,19 @@ pub(super) struct Field {
     has_default: bool,
 }
 
-/// A schema with its references.
+/// A model of an Avro record schema, including its references.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Schema {
-    /// A record with some of three fields, and perhaps an optional one whose type is this version of a subject of parts.
+    /// A record with up to three fields. If `part` is set, the record also has an optional field whose type is
+    /// a reference to that subject and version.
     Order { fields: [Option<Field>; 3], part: Option<(Subject, i32)> },
-    /// A record that orders reference. All parts fit each other: they differ only in a default.
+    /// A record that `Order` schemas reference. `Part` schemas differ only in a default value, so all of them
+    /// are mutually compatible.
     Part(u64),
 }
 
-/// A compatibility level: its name, and whom it asks what.
+/// A compatibility level: its name, the directions that it checks, and whether it checks all earlier versions
+/// or only the latest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Level {
     pub(super) name: &'static str,
@@ -54,7 +58,8 @@ impl Level {
         Self { name, is_backward, is_forward, is_transitive }
     }
 
-    /// Whether `new` may follow `earlier`, if the level asks that version.
+    /// Whether `new` is compatible with `earlier` in the directions that this level checks. The caller decides
+    /// which earlier versions to check.
     pub(super) fn allows(self, new: Schema, earlier: Schema) -> bool {
         (!self.is_backward || new.reads(earlier)) && (!self.is_forward || earlier.reads(new))
     }
@@ -86,7 +91,7 @@ impl Schema {
         Self::Order { fields: FIELD_NAMES.map(|_| Field::draw(rng)), part }
     }
 
-    /// The version that it references.
+    /// Returns the subject and version that this schema references, if any.
     pub(super) const fn part(self) -> Option<(Subject, i32)> {
         match self {
             Self::Order { part, .. } => part,
@@ -94,7 +99,8 @@ impl Schema {
         }
     }
 
-    /// Avro's rules of resolution, as far as these schemas need them.
+    /// Whether this schema can read data written with `writer`. Implements the subset of Avro's schema
+    /// resolution that the model needs.
     fn reads(self, writer: Self) -> bool {
         let (Self::Order { fields: read, .. }, Self::Order { fields: written, .. }) = (self, writer) else {
             return matches!((self, writer), (Self::Part(_), Self::Part(_)));
@@ -108,7 +114,7 @@ impl Schema {
         })
     }
 
-    /// The text in the form in which a registry stores it.
+    /// Returns the schema's JSON text, in the form in which a registry stores it.
     fn text(self) -> String {
         let (name, fields) = match self {
             Self::Part(default) => ("Part", format!(r#"{{"name":"size","type":"int","default":{default}}}"#)),
@@ -124,7 +130,7 @@ impl Schema {
         format!(r#"{{"type":"record","name":"{name}","fields":[{fields}]}}"#)
     }
 
-    /// The fields `schema` and `references` of a request or an answer.
+    /// Returns a JSON object with the `schema` and `references` fields of a request or response body.
     pub(super) fn to_json(self) -> Value {
         let mut body = json!({ "schema": self.text() });
         if let Some((subject, version)) = self.part() {

@@ -1,16 +1,18 @@
-//! What clients have done to one subject and seen of it, and what follows from that for certain.
+//! The history of one subject: the clients' writes and observations, and what these imply with certainty about
+//! the subject's state.
 //!
-//! A request acts at some moment between its start and its answer. One without an answer may act at any later time. A node may send
-//! a registration to its leader twice, so that one may act after its answer, too.
+//! A request takes effect at some point between its start and its response. A request without a response may
+//! take effect at any later time. A node may forward a registration to its leader twice, so a registration may
+//! also take effect after its response.
 
 use super::Complaint;
 use super::model::{Level, Schema};
 
-/// When a request began and ended, on the ledger's clock.
+/// The start and end time of a request, on the logical clock of `SchemaHistory`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) began: u64,
-    /// `None` until the request is acknowledged.
+    /// The time at which the request was acknowledged, or `None` if it has not been.
     pub(super) ended: Option<u64>,
 }
 
@@ -20,7 +22,8 @@ impl Span {
     }
 }
 
-/// At some moment of a request, this version was there and not deleted.
+/// Evidence that a subject version existed, and was not deleted, at some point between the start and end of a
+/// request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sighting {
     pub(super) version: i32,
@@ -30,14 +33,14 @@ pub(super) struct Sighting {
     pub(super) ended: u64,
 }
 
-/// A deletion that was not refused.
+/// A deletion request that was not rejected, and so has taken effect or may still do so.
 #[derive(Clone, Debug)]
 pub(super) struct Deletion {
-    /// `None` for the whole subject.
+    /// The version to delete, or `None` for the entire subject.
     pub(super) version: Option<i32>,
     pub(super) is_permanent: bool,
     pub(super) span: Span,
-    /// The versions that its answer has named.
+    /// The versions that the response reported as deleted.
     pub(super) deleted: Vec<i32>,
 }
 
@@ -47,13 +50,14 @@ impl Deletion {
     }
 }
 
+/// The registrations, deletions, compatibility level changes and observed versions of one subject.
 #[derive(Debug, Default)]
 pub(super) struct SubjectHistory {
     pub(super) sightings: Vec<Sighting>,
     pub(super) deletions: Vec<Deletion>,
-    /// The changes of the level that were not refused.
+    /// The compatibility level changes that were not rejected, each with the span of its request.
     pub(super) levels: Vec<(Level, Span)>,
-    /// When each schema was first sent for registration.
+    /// Each schema sent for registration in this subject, with the time at which it was first sent.
     pub(super) attempts: Vec<(Schema, u64)>,
     pub(super) is_importing: bool,
 }
@@ -63,17 +67,18 @@ impl SubjectHistory {
         self.deletions.iter().filter(move |deletion| !deletion.span.has_ended_before(moment))
     }
 
-    /// Whether a permanent deletion may have acted since this moment.
+    /// Whether a permanent deletion may have taken effect since `time`.
     pub(super) fn may_be_purged_since(&self, moment: u64) -> bool {
         self.deletions_since(moment).any(|deletion| deletion.is_permanent)
     }
 
-    /// Whether its last version may have gone for good since this moment. Then numbers and level begin anew.
+    /// Whether the subject's last version may have been permanently deleted since `time`, which resets its
+    /// version numbers and compatibility level.
     fn may_have_ended_since(&self, moment: u64) -> bool {
         self.may_be_purged_since(moment) && self.deletions.iter().any(|deletion| deletion.covers(1))
     }
 
-    /// The versions that a request must find which began at this moment and ends now.
+    /// Returns the versions that a request must find if it started at `started_at` and ends now.
     pub(super) fn certain(&self, began: u64) -> impl Iterator<Item = &Sighting> {
         self.sightings.iter().filter(move |seen| {
             seen.ended < began
@@ -81,7 +86,7 @@ impl SubjectHistory {
         })
     }
 
-    /// Whether a request must miss this version, if it began at this moment and ends now.
+    /// Whether `version` must be absent for a request that started at `started_at` and ends now.
     pub(super) fn is_certainly_deleted(&self, version: i32, began: u64) -> bool {
         self.deletions.iter().any(|Deletion { deleted, span, .. }| {
             deleted.contains(&version)
@@ -90,7 +95,7 @@ impl SubjectHistory {
         })
     }
 
-    /// The levels that may have held at some moment between these two.
+    /// Returns the compatibility levels that may have been in effect at some time between `from` and `to`.
     pub(super) fn levels_between(&self, from: u64, to: u64) -> Vec<Level> {
         let settled = || self.levels.iter().map(|(_, span)| *span).filter(|span| span.has_ended_before(from));
         let is_replaced = |span: Span| settled().any(|later| span.has_ended_before(later.began));
@@ -102,7 +107,8 @@ impl SubjectHistory {
         levels
     }
 
-    /// Holds a sighting against the earlier ones, and keeps it.
+    /// Checks a new observation against the subject's history (O66 to O69), and records it unless it is
+    /// redundant.
     pub(super) fn see(&mut self, new: Sighting) -> Result<(), Complaint> {
         let same_version = || self.sightings.iter().filter(|seen| seen.version == new.version);
         let is_rival =
@@ -110,13 +116,13 @@ impl SubjectHistory {
         if let Some(rival) = same_version().find(is_rival) {
             return Err((
                 "O67",
-                format!("version {} has had id {}, and has id {}", new.version, rival.id, new.id),
+                format!("version {} had id {}, and now has id {}", new.version, rival.id, new.id),
             ));
         }
         if self.is_certainly_deleted(new.version, new.began) {
             return Err((
                 "O68",
-                format!("version {} is there after its deletion was acknowledged", new.version),
+                format!("version {} exists after its deletion was acknowledged", new.version),
             ));
         }
         if same_version().next().is_none() && !self.is_importing && !self.may_have_ended_since(0) {
@@ -132,7 +138,8 @@ impl SubjectHistory {
         Ok(())
     }
 
-    /// O69: some level that may have held when `later` was registered allows it after `earlier`, or does not ask that version.
+    /// O69: checks that some level that may have been in effect when `later` was registered either allows it
+    /// after `earlier`, or does not check against `earlier`.
     fn check_fit(&self, later: &Sighting, earlier: &Sighting) -> Result<(), Complaint> {
         let may_have_hidden =
             |deletion: &Deletion| deletion.covers(earlier.version) && deletion.span.began < later.ended;
@@ -143,7 +150,7 @@ impl SubjectHistory {
         let Some((_, first_sent)) = attempt else {
             return Err((
                 "O66",
-                format!("version {} has a schema that nobody has sent there", later.version),
+                format!("version {} has a schema that no client sent to this subject", later.version),
             ));
         };
         let levels = self.levels_between(*first_sent, later.ended);
@@ -153,7 +160,7 @@ impl SubjectHistory {
         };
         if levels.iter().all(refuses) {
             let names = Vec::from_iter(levels.iter().map(|level| level.name));
-            return Err(("O69", format!("at level {names:?}, {later:?} does not fit {earlier:?}")));
+            return Err(("O69", format!("at level {names:?}, {later:?} is incompatible with {earlier:?}")));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What survives a killed process, a power cut and a failed sync.
+//! Tests of which data survive a process crash, a power loss and a failed sync on the simulated disk.
 
 use super::*;
 
@@ -47,7 +47,7 @@ fn a_kill_loses_nothing() {
     assert_eq!(read(&next, "/f").unwrap(), b"unsynced");
     assert_eq!(disk.page_cache_id().unwrap(), next.page_cache_id().unwrap());
     write(&disk, "/f", 0, b"zombie");
-    assert_eq!(read(&next, "/f").unwrap(), b"unsynced", "an incarnation that is over changes nothing");
+    assert_eq!(read(&next, "/f").unwrap(), b"unsynced", "an ended incarnation changes nothing");
     assert_ne!(next.power_cut().page_cache_id().unwrap(), disk.kill().page_cache_id().unwrap() + "x");
 }
 
@@ -61,7 +61,7 @@ fn a_failed_sync_drops_the_writes_for_good() {
     assert!(disk.open(Path::new("/f"), OpenMode::Read).unwrap().sync().now().is_err());
     disk.inject(DiskFaults::default());
     sync(&disk, "/f");
-    assert_eq!(read(&disk, "/f").unwrap(), b"later", "reads do not show it");
+    assert_eq!(read(&disk, "/f").unwrap(), b"later", "reads still see the dropped write");
     assert_eq!(read(&disk.power_cut(), "/f").unwrap(), b"first");
 }
 
@@ -111,7 +111,7 @@ fn slow_operations_end_when_the_stall_is_over() {
     let slow = DiskFaults { slow_permille: 1000, is_stalled: true, ..DiskFaults::default() };
     disk.inject(slow.clone());
     let file = disk.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
-    let Submitted::Pending(id) = file.append(0, &[IoSlice::new(b"x")]) else { panic!("it is slow") };
+    let Submitted::Pending(id) = file.append(0, &[IoSlice::new(b"x")]) else { panic!("the append must be pending") };
     let mut done = Vec::new();
     disk.completions(&mut done);
     assert!(done.is_empty());
