@@ -5,32 +5,33 @@ use std::str::FromStr;
 
 use crate::{Schema, UnknownName};
 
-/// One change that breaks compatibility, or that deserves a warning.
+/// A schema change that breaks compatibility or deserves a warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The kind of change, by Confluent's name if it has one.
+    /// The code for the kind of change. Uses Confluent's name where one exists.
     pub code: &'static str,
-    /// The field or type that changed. Empty for the schema as a whole.
+    /// The path of the field or type that changed. Empty if the change affects the entire schema.
     pub path: String,
-    /// What is wrong, as a clause without a full stop.
+    /// A description of the problem, as a clause without a final period.
     pub problem: String,
-    /// What to do about it, in the imperative.
+    /// The suggested fix, phrased as an imperative.
     pub cure: Option<String>,
 }
 
 impl Finding {
-    /// A finding without a cure.
+    /// Creates a finding without a suggested fix.
     pub fn new(code: &'static str, path: impl Into<String>, problem: impl Into<String>) -> Finding {
         Finding { code, path: path.into(), problem: problem.into(), cure: None }
     }
 
-    /// Adds the cure.
+    /// Attaches a suggested fix to the finding.
     pub fn with_cure(self, cure: impl Into<String>) -> Finding {
         Finding { cure: Some(cure.into()), ..self }
     }
 }
 
-/// One sentence. It begins with the path unless the problem quotes the path in backticks.
+/// Formats the finding as one sentence, which starts with the path unless the problem text already quotes the
+/// path in backticks.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quoted = format!("`{}`", self.path);
@@ -45,37 +46,39 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Which of a reader and a writer is the new schema. This changes the words of a finding, never the verdict.
+/// Whether the new schema is the reader or the writer in a comparison. Affects only the wording of a finding,
+/// never the verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// The new schema reads what the earlier one wrote.
+    /// The new schema reads records written with the earlier schema.
     Backward,
-    /// The earlier schema reads what the new one writes.
+    /// The earlier schema reads records written with the new schema.
     Forward,
 }
 
-/// The setting `compatibilityPolicy`. Only JSON Schema tells the two apart.
+/// The value of the `compatibilityPolicy` setting. Only JSON Schema comparisons distinguish the two policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// The reader takes all that the writer's schema allows.
+    /// The reader's schema must accept every document that the writer's schema allows.
     Strict,
-    /// Optional properties may come and go, whatever an object says of those that it does not list.
+    /// Optional properties may be added or removed, regardless of how an object's schema treats unlisted
+    /// properties.
     Lenient,
 }
 
-/// What a subject demands of a new version.
+/// The compatibility that a subject requires between a new schema version and its earlier versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// Nothing.
+    /// No compatibility check.
     None,
-    /// It reads the records of the last version.
+    /// The new schema can read records written with the latest version.
     #[default]
     Backward,
-    /// It reads the records of all versions.
+    /// The new schema can read records written with any earlier version.
     BackwardTransitive,
-    /// The last version reads its records.
+    /// The latest version can read records written with the new schema.
     Forward,
-    /// All versions read its records.
+    /// Every earlier version can read records written with the new schema.
     ForwardTransitive,
     /// Both `Backward` and `Forward`.
     Full,
@@ -84,7 +87,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// All levels.
+    /// All compatibility levels.
     pub const ALL: [Level; 7] = [
         Level::None,
         Level::Backward,
@@ -95,7 +98,7 @@ impl Level {
         Level::FullTransitive,
     ];
 
-    /// The name in the REST API.
+    /// Returns the level's name in the registry's REST API.
     pub fn name(self) -> &'static str {
         match self {
             Level::None => "NONE",
@@ -108,12 +111,12 @@ impl Level {
         }
     }
 
-    /// Whether all earlier versions count, and not only the last.
+    /// Whether the level checks against all earlier versions instead of only the latest.
     pub fn is_transitive(self) -> bool {
         matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
     }
 
-    /// The directions in which the level compares.
+    /// Returns the directions in which this level compares schemas.
     pub fn directions(self) -> &'static [Direction] {
         match self {
             Level::None => &[],
@@ -133,17 +136,19 @@ impl fmt::Display for Level {
 impl FromStr for Level {
     type Err = UnknownName;
 
-    /// Ignores case, as Confluent does.
+    /// Parses a level's name case-insensitively, as Confluent does.
     fn from_str(name: &str) -> Result<Level, UnknownName> {
         let found = Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| UnknownName::new("compatibility level", name, &Level::ALL.map(Level::name)))
     }
 }
 
-/// Why `new` may not follow the `earlier` versions, which come oldest first. Empty if it may.
+/// Checks `new` against the `earlier` versions (oldest first) at `level`. Returns the incompatibilities, or an
+/// empty list if `new` is compatible.
 ///
-/// Each finding comes with its version's index in `earlier`. Like Confluent, the check goes from the newest version to the
-/// oldest and stops at the first that does not fit: older ones would mostly repeat its findings.
+/// Each finding is paired with the index of its version in `earlier`. Like Confluent, the check runs from the
+/// newest version to the oldest and stops at the first incompatible version, because older versions would
+/// mostly repeat the same findings.
 pub fn check(level: Level, new: &Schema, earlier: &[&Schema]) -> Vec<(usize, Finding)> {
     let asked = if level.is_transitive() { earlier.len() } else { 1 };
     for (index, old) in earlier.iter().enumerate().rev().take(asked) {

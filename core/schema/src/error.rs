@@ -1,9 +1,9 @@
-//! Why a schema or a record is refused.
+//! Errors for invalid schemas, and for records that cannot be decoded or encoded.
 
 use std::error::Error;
 use std::fmt;
 
-/// A place in a text. Both numbers start at 1, and columns count characters.
+/// A line and column in a text. Both start at 1, and columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     pub line: u32,
@@ -11,7 +11,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// The first character.
+    /// The position of the first character of a text.
     pub const START: Position = Position { line: 1, column: 1 };
 }
 
@@ -21,27 +21,28 @@ impl fmt::Display for Position {
     }
 }
 
-/// A text is not a valid schema or not valid JSON, or exceeds a limit.
+/// The error for a text that is not a valid schema, is not valid JSON, or exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invalid {
-    /// What is wrong.
+    /// A description of the error.
     pub message: String,
-    /// Where, if one place is to blame.
+    /// The position of the error in the text. `None` if no single position is responsible.
     pub position: Option<Position>,
 }
 
 impl Invalid {
-    /// An error of the text as a whole.
+    /// Creates an error without a position, which applies to the entire text.
     pub fn new(message: impl Into<String>) -> Invalid {
         Invalid { message: message.into(), position: None }
     }
 
-    /// An error at one place.
+    /// Creates an error at `position` in the text.
     pub fn at(position: Position, message: impl Into<String>) -> Invalid {
         Invalid { message: message.into(), position: Some(position) }
     }
 
-    /// Blames a referenced schema. The position moves into the message, because it is not one in the main text.
+    /// Attributes the error to the referenced schema `name`. The position moves into the message, because it
+    /// does not refer to the main schema's text.
     pub fn in_reference(self, name: &str) -> Invalid {
         Invalid::new(format!("in the reference `{name}`: {self}"))
     }
@@ -58,22 +59,23 @@ impl fmt::Display for Invalid {
 
 impl Error for Invalid {}
 
-/// Bytes are not a record of the schema.
+/// The error for bytes that are not a valid record of the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undecodable {
-    /// The field that was being read, such as `items[2].price`. Empty for the record as a whole.
+    /// The path of the field that failed to decode, such as `items[2].price`. Empty if the error applies to the
+    /// entire record.
     pub path: String,
-    /// What is wrong.
+    /// A description of the decoding error.
     pub message: String,
 }
 
 impl Undecodable {
-    /// An error of the record as a whole.
+    /// Creates a decoding error that applies to the entire record.
     pub fn new(message: impl Into<String>) -> Undecodable {
         Undecodable::at("", message)
     }
 
-    /// An error in one field.
+    /// Creates a decoding error for the field at `path`.
     pub fn at(path: impl Into<String>, message: impl Into<String>) -> Undecodable {
         Undecodable { path: path.into(), message: message.into() }
     }
@@ -87,22 +89,23 @@ impl fmt::Display for Undecodable {
 
 impl Error for Undecodable {}
 
-/// A JSON text is not a value of the schema.
+/// The error for a JSON text that is not a valid value of the schema, and so cannot be encoded as a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unencodable {
-    /// The field with the wrong value, such as `items[2].price`. Empty for the value as a whole.
+    /// The path of the field with the invalid value, such as `items[2].price`. Empty if the error applies to
+    /// the entire value.
     pub path: String,
-    /// What is wrong.
+    /// A description of the encoding error.
     pub message: String,
 }
 
 impl Unencodable {
-    /// An error of the value as a whole.
+    /// Creates an encoding error that applies to the entire value.
     pub fn new(message: impl Into<String>) -> Unencodable {
         Unencodable::at("", message)
     }
 
-    /// An error in one field.
+    /// Creates an encoding error for the field at `path`.
     pub fn at(path: impl Into<String>, message: impl Into<String>) -> Unencodable {
         Unencodable { path: path.into(), message: message.into() }
     }
@@ -126,7 +129,7 @@ fn write_with_path(f: &mut fmt::Formatter<'_>, path: &str, message: &str) -> fmt
     if path.is_empty() { f.write_str(message) } else { write!(f, "field `{path}`: {message}") }
 }
 
-/// A word names no schema type or no compatibility level.
+/// The error for a string that is not the name of a schema type or compatibility level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownName(String);
 

@@ -1,23 +1,23 @@
-//! How a record names its schema.
+//! Confluent's wire format, which identifies the schema of a record's key or value in a prefix or in a header.
 //!
 //! ```text
 //! in front of the key or value   0, id (4 bytes, big-endian), payload
 //! in a header                    1, GUID (16 bytes), Protobuf's message indexes
 //! ```
-//! Confluent's deserializers accept both forms in both places, and so does this module.
+//! Confluent's deserializers accept both forms in both positions, and so does this module.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// The header that names the schema of a record's key.
+/// The name of the record header that identifies the key's schema.
 pub const KEY_HEADER: &str = "__key_schema_id";
-/// The header that names the schema of a record's value.
+/// The name of the record header that identifies the value's schema.
 pub const VALUE_HEADER: &str = "__value_schema_id";
 
 const MAGIC_ID: u8 = 0;
 const MAGIC_GUID: u8 = 1;
 
-/// The two parts of a record that can have a schema.
+/// Selects a record's key or its value, each of which can have a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     Key,
@@ -25,7 +25,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// `key` or `value`.
+    /// Returns `key` or `value`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Key => "key",
@@ -33,12 +33,12 @@ impl Part {
         }
     }
 
-    /// The subject that serializers use for this part unless they are told otherwise.
+    /// Returns the subject that serializers use by default for this part: `<topic>-key` or `<topic>-value`.
     pub fn subject(self, topic: &str) -> String {
         format!("{topic}-{}", self.name())
     }
 
-    /// The header that can name this part's schema.
+    /// Returns the name of the record header that can identify this part's schema.
     #[inline]
     pub const fn header_name(self) -> &'static str {
         match self {
@@ -48,12 +48,12 @@ impl Part {
     }
 }
 
-/// What a record calls its schema.
+/// The identifier with which a record refers to its schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
-    /// The number that one registry gave it.
+    /// The numeric id that a registry assigned to the schema. Valid only in that registry.
     Id(i32),
-    /// Its [`guid`](crate::guid()), which is the same in every registry.
+    /// The schema's [`guid`](crate::guid()), which is the same in every registry.
     Guid([u8; 16]),
 }
 
@@ -66,13 +66,14 @@ impl fmt::Display for SchemaId {
     }
 }
 
-/// Splits a key, a value or a header into the id and the rest. `None` if it does not begin with an id.
+/// Splits a key, value or header into the schema id and the remaining bytes. Returns `None` if the bytes do not
+/// start with a schema id.
 pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     match bytes.split_first()? {
         (&MAGIC_ID, rest) => {
             let (id, payload) = rest.split_first_chunk()?;
             let id = i32::from_be_bytes(*id);
-            // No registry gives a negative id.
+            // Registries never assign negative ids.
             if id < 0 { None } else { Some((SchemaId::Id(id), payload)) }
         }
         (&MAGIC_GUID, rest) => {
@@ -83,9 +84,11 @@ pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     }
 }
 
-/// The id of a key or value, and the payload for [`Schema::decode`](crate::Schema::decode).
+/// Returns the schema id of a key or value, and the payload to pass to
+/// [`Schema::decode`](crate::Schema::decode).
 ///
-/// `header` is the record's last [`KEY_HEADER`] or [`VALUE_HEADER`]. If there is one, `bytes` has no id in front.
+/// `header` is the value of the record's last [`KEY_HEADER`] or [`VALUE_HEADER`]. If the header is present,
+/// `bytes` has no id prefix.
 pub fn split_record<'a>(header: Option<&[u8]>, bytes: &'a [u8]) -> Option<(SchemaId, Cow<'a, [u8]>)> {
     let Some(header) = header else {
         return split(bytes).map(|(id, payload)| (id, Cow::Borrowed(payload)));
@@ -98,7 +101,7 @@ pub fn split_record<'a>(header: Option<&[u8]>, bytes: &'a [u8]) -> Option<(Schem
     }
 }
 
-/// The reverse of [`split`].
+/// Prefixes `payload` with the encoded schema id. The inverse of [`split`].
 pub fn join(id: SchemaId, payload: &[u8]) -> Vec<u8> {
     match id {
         SchemaId::Id(id) => [&[MAGIC_ID][..], &id.to_be_bytes(), payload].concat(),
@@ -106,14 +109,17 @@ pub fn join(id: SchemaId, payload: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Whether serializers register the keys, or else the values, of a topic under this subject, which is given without its context.
+/// Whether serializers register the schemas of `topic`'s keys (if `is_key`) or values under `subject`, which
+/// must not include a context prefix.
 ///
-/// Other bytes can begin like an id by chance, as a number of eight bytes does. So a schema of any other subject is a guess.
+/// Unrelated bytes, such as an eight-byte integer, can happen to start like a schema id. An id that resolves to
+/// any other subject is therefore only a guess.
 pub fn is_subject_of(subject: &str, topic: &str, is_key: bool) -> bool {
     match subject.strip_prefix(topic).and_then(|rest| rest.strip_prefix('-')) {
         None => false,
         Some("key") => is_key,
-        // This is `value`, or a record's name from `TopicRecordNameStrategy`. With a hyphen, it belongs to another topic.
+        // The suffix is `value`, or a record name from `TopicRecordNameStrategy`. A suffix with a hyphen
+        // indicates another topic.
         Some(rest) => !is_key && !rest.contains('-'),
     }
 }

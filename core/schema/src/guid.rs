@@ -1,23 +1,26 @@
-//! A schema's GUID: the MD5 of all that makes it one schema, fed in the order that Confluent's registry uses.
+//! Computes a schema's GUID: the MD5 hash of everything that identifies the schema, in the same order as
+//! Confluent's registry.
 
 use md5::{Digest, Md5};
 
 use crate::json::{Json, java_order};
 
-/// A reference as the REST API states it.
+/// A reference to another schema, in the REST API's form, as input to the GUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference<'a> {
-    /// The name by which the schema refers to it.
+    /// The name under which the referring schema uses the referenced schema.
     pub name: &'a str,
-    /// The subject that holds it.
+    /// The subject of the referenced schema.
     pub subject: &'a str,
-    /// Its version in that subject.
+    /// The version of the referenced schema within its subject.
     pub version: i32,
 }
 
-/// The GUID of a stored text with its direct references, and the `metadata` and `ruleSet` of the REST API.
+/// Computes the GUID of a schema from its stored text, its direct references, and the REST API's `metadata` and
+/// `ruleSet`.
 ///
-/// The parts are hashed without separators, and MD5 has known collisions: equal GUIDs do not prove equal schemas.
+/// The parts are hashed without separators, and MD5 has known collisions, so equal GUIDs do not prove that two
+/// schemas are equal.
 pub fn guid(
     text: &str,
     references: &[Reference<'_>],
@@ -61,7 +64,8 @@ fn hash_rule(hash: &mut Md5, rule: &Json) {
     }
 }
 
-/// Confluent keeps all of these objects and arrays as sorted maps and sorted sets of strings.
+/// Hashes a metadata or rule value with objects sorted by key and arrays sorted and deduplicated, because
+/// Confluent stores them as sorted maps and sorted sets of strings.
 fn hash_sorted(hash: &mut Md5, json: Option<&Json>) {
     let Some(json) = json else { return };
     if let Some(object) = json.as_object() {
@@ -81,18 +85,18 @@ fn hash_sorted(hash: &mut Md5, json: Option<&Json>) {
     }
 }
 
-/// Jackson reads a number or a boolean as its text where it expects a string.
+/// Converts a JSON scalar to a string. Like Jackson, it coerces a number or boolean to its text.
 fn scalar_text(json: &Json) -> String {
     json.as_str().map_or_else(|| json.to_string(), str::to_owned)
 }
 
-/// Writes 16 bytes as a UUID.
+/// Formats 16 bytes as a hyphenated UUID.
 pub fn format_guid(guid: &[u8; 16]) -> String {
     let hex = format!("{:032x}", u128::from_be_bytes(*guid));
     format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
 }
 
-/// Reads a UUID, with or without its dashes.
+/// Parses a UUID, with or without hyphens.
 pub fn parse_guid(text: &str) -> Option<[u8; 16]> {
     let hex = text.replace('-', "");
     if hex.len() != 32 || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {

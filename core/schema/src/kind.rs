@@ -1,4 +1,4 @@
-//! The schema languages, and the texts that a schema refers to.
+//! The supported schema languages, and the resolved references that a schema is parsed with.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,10 +17,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All kinds.
+    /// All schema types.
     pub const ALL: [Kind; 3] = [Kind::Avro, Kind::Protobuf, Kind::Json];
 
-    /// The name in the REST API.
+    /// Returns the schema type's name in the registry's REST API.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Avro => "AVRO",
@@ -39,18 +39,20 @@ impl fmt::Display for Kind {
 impl FromStr for Kind {
     type Err = UnknownName;
 
-    /// Ignores case.
+    /// Parses a schema type's name case-insensitively.
     fn from_str(name: &str) -> Result<Kind, UnknownName> {
         let found = Kind::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| UnknownName::new("schema type", name, &Kind::ALL.map(Kind::name)))
     }
 }
 
-/// A resolved reference. A slice of them holds the indirect references too, each after those that it uses.
+/// The name and text of a referenced schema. A slice of references must include the transitive references too,
+/// each after its own dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source<'a> {
-    /// The name by which the schema refers to it: an Avro type, a Protobuf import or the URL of a `$ref`.
+    /// The name under which the referring schema uses the referenced schema: an Avro type name, a Protobuf
+    /// import or the URL of a `$ref`.
     pub name: &'a str,
-    /// Its stored text.
+    /// The stored text of the referenced schema.
     pub text: &'a str,
 }

@@ -1,7 +1,8 @@
-//! Schemas of records: Avro, Protobuf and JSON Schema.
+//! Record schemas: Avro, Protobuf and JSON Schema.
 //!
-//! A [`Schema`] is parsed, printed and compared as Confluent's registry does it, and turns records into JSON and back.
-//! The crate has no IO, clock, thread or randomness. Clients choose its input, so [`limits`] bounds time, memory and stack.
+//! [`Schema`] parses, prints and compares schemas in the same way as Confluent Schema Registry, and converts
+//! records to and from JSON. The crate uses no IO, clock, thread or randomness. Its input comes from untrusted
+//! clients, so [`limits`] bounds time, memory and stack usage.
 
 #![forbid(unsafe_code)]
 

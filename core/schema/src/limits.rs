@@ -1,25 +1,26 @@
-//! Bounds on the work that a schema or a record can cause. Each lies well above what real schemas need.
+//! Limits on the work that a schema or record can cause. Each limit is well above what real schemas need.
 
 use crate::{Finding, Invalid, Source};
 
-/// The size of one schema's text. Confluent Cloud allows 1 MB.
+/// The maximum size of one schema's text. For comparison, Confluent Cloud allows 1 MB.
 pub const SCHEMA_BYTES_MAX: usize = 4 << 20;
-/// How many schemas one schema refers to, directly or not.
+/// The maximum number of schemas that one schema may reference, directly or transitively.
 pub const REFERENCES_MAX: usize = 1_000;
-/// The size of all those together.
+/// The maximum total size of the texts that one schema references, directly or transitively.
 pub const REFERENCES_BYTES_MAX: usize = 16 << 20;
-/// How deeply JSON, types and values nest. A debug build must reach this depth on a stack of 2 MB.
+/// The maximum nesting depth of JSON, types and values. A debug build must be able to reach this depth on a 2
+/// MB stack.
 pub const DEPTH_MAX: usize = 512;
-/// How deeply the records, arrays and maps of an Avro value nest.
+/// The maximum nesting depth of records, arrays and maps in an Avro value.
 pub const AVRO_VALUE_DEPTH_MAX: usize = 200;
-/// The steps of one parse or comparison. A step is about one lookup in a map.
+/// The maximum number of work steps for one parse or comparison. A step costs roughly one map lookup.
 pub const STEPS_MAX: u64 = 5_000_000;
-/// How many findings one comparison lists.
+/// The maximum number of findings that one comparison reports.
 pub const FINDINGS_MAX: usize = 100;
-/// The size of a record as JSON, and of a record that is encoded from JSON.
+/// The maximum size of a record's JSON form, and of a binary record encoded from JSON.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Refuses texts that are too large to parse.
+/// Returns an error if the schema text or its references exceed the limits on size or count.
 pub fn check_sizes(text: &str, references: &[Source<'_>]) -> Result<(), Invalid> {
     if text.len() > SCHEMA_BYTES_MAX {
         let size = text.len();
@@ -42,7 +43,8 @@ pub fn check_sizes(text: &str, references: &[Source<'_>]) -> Result<(), Invalid>
     Ok(())
 }
 
-/// The work that one operation may still do.
+/// The remaining work steps and recursion depth of one operation on untrusted input, such as a parse or
+/// comparison.
 #[derive(Debug)]
 pub struct Budget {
     steps_left: u64,
@@ -50,12 +52,12 @@ pub struct Budget {
     depth_max: usize,
 }
 
-/// An operation has used up its [`Budget`].
+/// The error for an operation that has used up its [`WorkBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exhausted {
-    /// It took too many steps.
+    /// The operation exceeded its limit on work steps.
     Steps,
-    /// It went too deep.
+    /// The operation exceeded its limit on recursion depth.
     Depth,
 }
 
@@ -66,24 +68,26 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// A budget of so many steps. The default has [`STEPS_MAX`].
+    /// Creates a budget of `steps` work steps. The default budget has [`STEPS_MAX`].
     pub fn new(steps: u64) -> Budget {
         Budget { steps_left: steps, depth: 0, depth_max: DEPTH_MAX }
     }
 
-    /// Allows fewer levels than [`DEPTH_MAX`], for a recursion with large frames.
+    /// Lowers the depth limit below [`DEPTH_MAX`], for recursion with large stack frames.
     pub fn with_depth_max(self, depth_max: usize) -> Budget {
-        assert!(depth_max <= DEPTH_MAX, "the stack has room for no more");
+        assert!(depth_max <= DEPTH_MAX, "a depth above DEPTH_MAX could overflow the stack");
         Budget { depth_max, ..self }
     }
 
-    /// Pays for work. After one failure, every later call fails too.
+    /// Deducts `steps` from the budget, and fails once no steps remain. After one failure, every later call
+    /// fails too.
     pub fn spend(&mut self, steps: usize) -> Result<(), Exhausted> {
         self.steps_left = self.steps_left.saturating_sub(steps as u64);
         if self.steps_left == 0 { Err(Exhausted::Steps) } else { Ok(()) }
     }
 
-    /// Pays one step and goes one level down. If this succeeds, [`Budget::leave`] undoes the level.
+    /// Deducts one step and enters a nesting level. After a successful call, [`WorkBudget::leave`] exits the
+    /// level.
     pub fn enter(&mut self) -> Result<(), Exhausted> {
         self.spend(1)?;
         if self.depth == self.depth_max {
@@ -93,9 +97,9 @@ impl Budget {
         Ok(())
     }
 
-    /// Goes one level up.
+    /// Exits the nesting level of the matching call to `enter`.
     pub fn leave(&mut self) {
-        assert!(self.depth > 0, "every leave follows an enter");
+        assert!(self.depth > 0, "`leave` was called without a matching `enter`");
         self.depth -= 1;
     }
 }

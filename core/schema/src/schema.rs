@@ -1,4 +1,5 @@
-//! A schema of any kind. Each method hands on to the kind's own module.
+//! [`Schema`], the common interface to all schema types. Each method dispatches to the Avro, Protobuf or JSON
+//! Schema module.
 
 use crate::avro::AvroSchema;
 use crate::json_schema::JsonSchema;
@@ -6,7 +7,7 @@ use crate::protobuf::ProtobufSchema;
 use crate::tags::{TAGS_KEY, Visit};
 use crate::{Direction, Finding, Invalid, Kind, Policy, Source, Undecodable, Unencodable, limits};
 
-/// A parsed schema, with all that it refers to.
+/// A parsed Avro, Protobuf or JSON schema, including the schemas that it references.
 #[derive(Debug)]
 pub struct Schema(Parsed);
 
@@ -17,19 +18,19 @@ enum Parsed {
     Json(JsonSchema),
 }
 
-/// Another way to write a schema. Each belongs to one kind.
+/// An alternative output format for a schema's text. Each format applies to only one schema type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Avro with its referenced types defined in the text.
+    /// An Avro schema with the definitions of its referenced types inlined.
     Resolved,
-    /// Protobuf's descriptor in Base64.
+    /// A Protobuf schema as a Base64-encoded file descriptor.
     Serialized,
-    /// Protobuf without extensions and custom options.
+    /// A Protobuf schema without extensions and custom options.
     IgnoreExtensions,
 }
 
 impl Format {
-    /// The format that the REST API calls so, if this kind has it.
+    /// Parses a format's name from the REST API. Returns `None` if `schema_type` has no format of that name.
     pub fn of(kind: Kind, name: &str) -> Option<Format> {
         match (kind, name.to_ascii_lowercase().as_str()) {
             (Kind::Avro, "resolved") => Some(Format::Resolved),
@@ -41,7 +42,7 @@ impl Format {
 }
 
 impl Schema {
-    /// Parses a schema. Protobuf may be text, or a descriptor in Base64.
+    /// Parses a schema. A Protobuf schema may be source text or a Base64-encoded file descriptor.
     pub fn parse(kind: Kind, text: &str, references: &[Source<'_>]) -> Result<Schema, Invalid> {
         limits::check_sizes(text, references)?;
         let parsed = match kind {
@@ -52,7 +53,8 @@ impl Schema {
         Ok(Schema(parsed))
     }
 
-    /// What a registry demands only of new schemas: Avro's names are identifiers, and its defaults fit their types.
+    /// Applies the checks that a registry enforces only for new schemas: Avro names must be identifiers, and
+    /// Avro defaults must match their types.
     pub fn validate(&self) -> Result<(), Invalid> {
         match &self.0 {
             Parsed::Avro(schema) => schema.validate(),
@@ -60,7 +62,8 @@ impl Schema {
         }
     }
 
-    /// What the setting `validateFields` demands of the text. `references` are those that it was parsed with.
+    /// Applies the checks that the `validateFields` setting enables. `references` must be the references that
+    /// the schema was parsed with.
     pub fn validate_fields(&self, references: &[Source<'_>]) -> Result<(), Invalid> {
         match &self.0 {
             Parsed::Avro(_) => Ok(()),
@@ -76,7 +79,7 @@ impl Schema {
         }
     }
 
-    /// The names of the fields of the outermost record, messages or object.
+    /// Returns the field names of the top-level Avro record, Protobuf messages or JSON object.
     pub fn top_level_fields(&self) -> Vec<String> {
         match &self.0 {
             Parsed::Avro(schema) => schema.top_level_fields(),
@@ -85,8 +88,8 @@ impl Schema {
         }
     }
 
-    /// Whether a look-up with one finds the other. In Avro it does not count whether a type is referenced or written out,
-    /// nor in which order attributes and aliases come.
+    /// Whether a registry lookup treats the two schemas as the same. For Avro, this ignores whether a type is
+    /// referenced or inlined, and the order of attributes and aliases.
     pub fn is_equivalent(&self, other: &Schema) -> bool {
         match (&self.0, &other.0) {
             (Parsed::Avro(one), Parsed::Avro(other)) => one.is_equivalent(other),
@@ -94,7 +97,7 @@ impl Schema {
         }
     }
 
-    /// The text in a format; the stored text if that is a format of another kind.
+    /// Returns the schema's text in `format`, or the stored text if the format belongs to another schema type.
     pub fn formatted(&self, format: Format) -> Result<String, Invalid> {
         match (&self.0, format) {
             (Parsed::Avro(schema), Format::Resolved) => schema.resolved(),
@@ -104,7 +107,8 @@ impl Schema {
         }
     }
 
-    /// Shows the tags of each record and field to `visit`, and returns the text with what that has made of them.
+    /// Calls `visitor` with the tags of each record and field, and returns the schema's text with the visitor's
+    /// changes applied.
     pub(crate) fn visit_tags(&self, visit: &mut Visit<'_>) -> Result<String, Invalid> {
         match &self.0 {
             Parsed::Avro(schema) => schema.visit_tags(visit),
@@ -115,7 +119,7 @@ impl Schema {
         }
     }
 
-    /// Its language.
+    /// Returns the schema's language: Avro, Protobuf or JSON Schema.
     pub fn kind(&self) -> Kind {
         match &self.0 {
             Parsed::Avro(_) => Kind::Avro,
@@ -124,7 +128,7 @@ impl Schema {
         }
     }
 
-    /// The text as Confluent's registry stores it, to the byte.
+    /// Returns the schema's text, byte for byte as Confluent's registry stores it.
     pub fn text(&self) -> &str {
         match &self.0 {
             Parsed::Avro(schema) => schema.text(),
@@ -133,7 +137,7 @@ impl Schema {
         }
     }
 
-    /// The schema as `normalize=true` stores it.
+    /// Returns the normalized schema, which the registry stores for `normalize=true`.
     pub fn normalized(&self) -> Result<Schema, Invalid> {
         Ok(Schema(match &self.0 {
             Parsed::Avro(schema) => Parsed::Avro(schema.normalized()?),
@@ -142,7 +146,8 @@ impl Schema {
         }))
     }
 
-    /// The text that `normalize=true` stored in earlier releases, where that may be another.
+    /// Returns the text that earlier releases stored for `normalize=true`, or `None` if it cannot differ from
+    /// the current normalized text.
     pub fn former_normal_text(&self) -> Option<String> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.former_normal_text(),
@@ -150,7 +155,8 @@ impl Schema {
         }
     }
 
-    /// Protobuf's descriptor in Base64, for `format=serialized`. The other kinds have none.
+    /// Returns the Base64-encoded Protobuf descriptor for `format=serialized`, or `None` for other schema
+    /// types.
     pub fn serialized(&self) -> Option<String> {
         match &self.0 {
             Parsed::Avro(_) => None,
@@ -159,7 +165,7 @@ impl Schema {
         }
     }
 
-    /// The text on several lines, for people and for line differences.
+    /// Returns the schema's text pretty-printed on multiple lines, for display and line-based diffs.
     pub fn pretty(&self) -> String {
         match &self.0 {
             Parsed::Avro(schema) => schema.pretty(),
@@ -168,17 +174,20 @@ impl Schema {
         }
     }
 
-    /// Why this schema may not follow `writer` at level `BACKWARD`. Empty if it may.
+    /// Checks that this schema can succeed `writer` at level `BACKWARD`. Returns the incompatibilities, or an
+    /// empty list if compatible.
     pub fn reads(&self, writer: &Schema) -> Vec<Finding> {
         self.follows(writer, Direction::Backward, Policy::Strict)
     }
 
-    /// Why this schema may not follow `reader` at level `FORWARD`. Empty if it may.
+    /// Checks that this schema can succeed `reader` at level `FORWARD`. Returns the incompatibilities, or an
+    /// empty list if compatible.
     pub fn is_read_by(&self, reader: &Schema) -> Vec<Finding> {
         self.follows(reader, Direction::Forward, Policy::Strict)
     }
 
-    /// Why this schema may not follow `earlier` in one direction. Empty if it may.
+    /// Checks this new schema against `earlier` in one direction. Returns the incompatibilities, or an empty
+    /// list if compatible.
     pub fn follows(&self, earlier: &Schema, direction: Direction, policy: Policy) -> Vec<Finding> {
         match direction {
             Direction::Backward => self.compare(earlier, direction, policy),
@@ -186,7 +195,7 @@ impl Schema {
         }
     }
 
-    /// Why this schema cannot read the records of `writer`.
+    /// Returns the reasons why this schema cannot read records written with `writer`.
     fn compare(&self, writer: &Schema, direction: Direction, policy: Policy) -> Vec<Finding> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.compare(writer, direction),
@@ -204,7 +213,8 @@ impl Schema {
         }
     }
 
-    /// The changes from `earlier` to this schema that the rules allow, but that spoil data.
+    /// Returns the changes from `earlier` to this schema that the compatibility rules allow but that can
+    /// corrupt data.
     pub fn warnings(&self, earlier: &Schema) -> Vec<Finding> {
         match (&self.0, &earlier.0) {
             (Parsed::Avro(new), Parsed::Avro(earlier)) => new.warnings(earlier),
@@ -214,7 +224,8 @@ impl Schema {
         }
     }
 
-    /// Turns the bytes after the id into one line of JSON. With Protobuf they begin with the message indexes.
+    /// Decodes a payload (the bytes after the schema id) into single-line JSON. A Protobuf payload starts with
+    /// the message indexes.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode(payload),
@@ -223,7 +234,8 @@ impl Schema {
         }
     }
 
-    /// As [`Schema::decode`], with the fields that Protobuf's writers leave out because they are zero, false or empty.
+    /// Like [`Schema::decode`], but also prints the Protobuf fields that writers omit because they are zero,
+    /// false or empty.
     pub fn decode_with_zeros(&self, payload: &[u8]) -> Result<String, Undecodable> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.decode_with_zeros(payload),
@@ -231,7 +243,8 @@ impl Schema {
         }
     }
 
-    /// As [`Schema::decode`], in the JSON that Confluent's REST Proxy gives: that of Avro's and Protobuf's specifications.
+    /// Like [`Schema::decode`], but uses the JSON encoding of the Avro and Protobuf specifications, as
+    /// Confluent's REST Proxy does.
     pub fn decode_standard(&self, payload: &[u8]) -> Result<String, Undecodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode_standard(payload),
@@ -240,7 +253,8 @@ impl Schema {
         }
     }
 
-    /// The reverse of [`Schema::decode_standard`]. With Protobuf it writes the file's first message.
+    /// Encodes JSON as a payload; the inverse of [`Schema::decode_standard`]. For Protobuf, it encodes the
+    /// file's first message type.
     pub fn encode_standard(&self, json: &str) -> Result<Vec<u8>, Unencodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.encode_standard(json),
@@ -248,7 +262,8 @@ impl Schema {
         }
     }
 
-    /// What `RecordNameStrategy` calls it: the full name of Avro's type or Protobuf's first message, or a JSON schema's title.
+    /// Returns the name that `RecordNameStrategy` uses: the full name of the Avro type or of the first Protobuf
+    /// message, or a JSON schema's title.
     pub fn record_name(&self) -> Option<String> {
         match &self.0 {
             Parsed::Avro(schema) => schema.record_name(),
@@ -257,7 +272,8 @@ impl Schema {
         }
     }
 
-    /// The Protobuf message of a record, unless it is the file's first. Its JSON does not tell.
+    /// Returns the name of a payload's Protobuf message type, which the decoded JSON does not show. Returns
+    /// `None` for the file's first message type and for other schema types.
     pub fn other_message(&self, payload: &[u8]) -> Option<&str> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.other_message(payload),
@@ -265,7 +281,8 @@ impl Schema {
         }
     }
 
-    /// The fields that may have been proto2 groups in a descriptor. They are written so only with `"@group": true`.
+    /// Returns the Protobuf fields that may have been proto2 groups in the descriptor from which the text was
+    /// printed. The encoder writes such a field as a group only if its JSON has `"@group": true`.
     pub fn possible_groups(&self) -> Vec<String> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.possible_groups(),
@@ -273,7 +290,8 @@ impl Schema {
         }
     }
 
-    /// The reverse of [`Schema::decode`]. `message` picks a Protobuf message, or a branch of a top-level Avro union.
+    /// Encodes JSON as a payload; the inverse of [`Schema::decode`]. `message` selects a Protobuf message type
+    /// or a branch of a top-level Avro union.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.encode(json, message),

@@ -1,4 +1,5 @@
-//! Tags such as `PII`, which a schema's text puts on records and fields. Clients' rules choose their fields by them.
+//! Reads and edits the tags, such as `PII`, that a schema attaches to records and fields. Client-side rules use
+//! tags to select fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +7,13 @@ use crate::json::shortened;
 use crate::limits::Budget;
 use crate::{Invalid, Kind, Schema};
 
-/// The attribute that holds them in Avro and JSON Schema.
+/// The attribute that contains the tags in Avro and JSON Schema.
 pub(crate) const TAGS_KEY: &str = "confluent:tags";
 
-/// What can have tags.
+/// The kind of schema element that can have tags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entity {
-    /// A record or a message.
+    /// An Avro record or a Protobuf message.
     Record,
     Field,
 }
@@ -21,15 +22,17 @@ pub enum Entity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tagged {
     pub entity: Entity,
-    /// Such as `shop.Order.buyer`. Avro's namespace may be left out, and Protobuf's package always is.
+    /// The path of the tagged record or field, such as `shop.Order.buyer`. An Avro namespace is optional, and a
+    /// Protobuf package is always omitted.
     pub path: String,
     pub tags: Vec<String>,
 }
 
-/// Gets an entity with the paths that name it, the fullest first, and may change its tags.
+/// A callback that receives a record's or field's entity type, its alternative paths (most qualified first) and
+/// its tags, which it may modify.
 pub(crate) type Visit<'a> = dyn FnMut(Entity, &[String], &mut Vec<String>) -> Result<(), Invalid> + 'a;
 
-/// What is asked for one path.
+/// The tags to add and remove at one path.
 #[derive(Default)]
 struct Edit<'a> {
     added: Vec<&'a String>,
@@ -43,7 +46,7 @@ impl Tagged {
 }
 
 impl Schema {
-    /// The records and fields of its own text that have tags.
+    /// Returns the tagged records and fields that this schema defines, excluding those of referenced schemas.
     pub fn tags(&self) -> Result<Vec<Tagged>, Invalid> {
         let mut found = Vec::new();
         if self.kind() == Kind::Json && !self.text().contains(TAGS_KEY) {
@@ -60,7 +63,8 @@ impl Schema {
         Ok(found)
     }
 
-    /// The text with some tags added, and then some removed. Each path must name something.
+    /// Returns the schema's text after adding the `added` tags and then removing the `removed` tags. Fails if a
+    /// path matches no record or field.
     pub fn retagged(&self, added: &[Tagged], removed: &[Tagged]) -> Result<String, Invalid> {
         let mut edits: BTreeMap<_, Edit<'_>> = BTreeMap::new();
         for tagged in added {

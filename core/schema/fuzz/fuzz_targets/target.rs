@@ -1,4 +1,5 @@
-//! Every target: the name of the binary picks the check. The crate's tests run the same checks on seeded input.
+//! The entry point of every fuzz target. The binary's name selects the check. The crate's tests run the same
+//! checks on seeded input.
 #![no_main]
 
 #[path = "../../tests/schema/fuzz_targets/checks.rs"]

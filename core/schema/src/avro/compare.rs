@@ -1,6 +1,7 @@
-//! Explains why a reader cannot read a writer, in terms of the change that the user made.
+//! Explains why an Avro reader schema cannot read a writer schema, in terms of the change that the user made.
 //!
-//! [`Resolver`] gives the verdicts. This module follows the incompatible pairs down to the fields that are to blame.
+//! [`SchemaResolver`] decides compatibility. This module descends through the incompatible pairs of types to
+//! the fields that cause the incompatibility.
 
 use std::collections::BTreeSet;
 
@@ -23,10 +24,12 @@ pub(super) fn findings(reader: &AvroSchema, writer: &AvroSchema, direction: Dire
     }
 }
 
+/// Walks the incompatible pairs of reader and writer types, and collects a finding for each cause.
 struct Explainer<'a> {
     resolver: Resolver<'a>,
     direction: Direction,
-    /// A named type that is used in several places is explained at the first.
+    /// The (reader, writer) type pairs already explained. A named type that is used several times is reported
+    /// only at its first use.
     explained: BTreeSet<(TypeId, TypeId)>,
     findings: Vec<Finding>,
 }
@@ -39,7 +42,8 @@ impl Explainer<'_> {
         self.resolver.budget.enter()?;
         self.explain_parts(reader, writer, path)?;
         self.resolver.budget.leave();
-        // An empty list would mean "compatible", and the parts of a recursive type may all have been visited already.
+        // Report a generic mismatch if nothing was found, because an empty list would mean "compatible". This
+        // can happen when all parts of a recursive type were already visited.
         if self.findings.is_empty() && matches!(path, Path::Root) {
             self.type_changed("TYPE_MISMATCH", reader, writer, path);
         }
@@ -99,7 +103,8 @@ impl Explainer<'_> {
         Ok(())
     }
 
-    /// One of the two is a union. The other counts as a union with one branch.
+    /// Explains a mismatch in which the reader's or the writer's type is a union. A non-union type counts as a
+    /// union with one branch.
     fn explain_branches(&mut self, reader: TypeId, writer: TypeId, path: &Path<'_>) -> Result<(), Undecided> {
         let read_branches = self.resolver.readers.branches(&reader);
         for &written in self.resolver.writers.branches(&writer) {
@@ -114,7 +119,8 @@ impl Explainer<'_> {
         Ok(())
     }
 
-    /// The reader's branch that is meant for the writer's type, although it cannot read it.
+    /// Finds the reader's union branch that corresponds to the writer's type (same kind and matching name),
+    /// even though the branch cannot read that type.
     fn counterpart(&mut self, branches: &[TypeId], writer: TypeId) -> Result<Option<TypeId>, Undecided> {
         let written = &self.resolver.writers[writer];
         self.resolver.budget.spend(branches.len())?;

@@ -1,4 +1,5 @@
-//! Logical types: what the numbers and bytes of a type stand for.
+//! Avro logical types, which annotate a primitive or fixed type with a meaning such as decimal, date or
+//! timestamp.
 
 use std::fmt;
 
@@ -11,14 +12,14 @@ pub(super) enum Logical {
         precision: u32,
         scale: u32,
     },
-    /// A decimal that carries its scale in each value.
+    /// A decimal whose scale is stored in each value instead of in the schema.
     BigDecimal,
     Uuid,
     Date,
     Time(TimeUnit),
     Timestamp(TimeUnit),
     LocalTimestamp(TimeUnit),
-    /// Months, days and milliseconds.
+    /// A duration in months, days and milliseconds.
     Duration,
 }
 
@@ -30,7 +31,8 @@ pub(super) enum TimeUnit {
 }
 
 impl Logical {
-    /// The logical type, if it is known and suits the type. The specification says to ignore all others.
+    /// Returns the logical type of `annotated`. Returns `None` if it is absent, unknown or invalid for the
+    /// underlying type; the specification says to ignore the last two cases.
     pub(super) fn of(annotated: &Type) -> Option<Logical> {
         use Primitive::{Bytes, Int, Long, String};
         use Shape::{Fixed, Primitive as Plain};

@@ -1,4 +1,5 @@
-//! Avro. Texts and verdicts are those of Apache Avro's Java library 1.12, as Confluent's registry calls it.
+//! Avro schemas. The printed texts and compatibility verdicts match Apache Avro's Java library 1.12, as used by
+//! Confluent's registry.
 
 mod compare;
 mod logical;
@@ -19,24 +20,27 @@ use self::model::{Shape, TypeId, Types};
 use self::record::Dialect;
 use crate::{Direction, Finding, Invalid, Source, Undecodable, Unencodable, json};
 
-/// A parsed Avro schema. [`Schema`](crate::Schema) describes the methods.
+/// A parsed Avro schema. [`Schema`](crate::Schema) documents the methods.
 #[derive(Debug)]
 pub struct AvroSchema {
     types: Types,
     root: TypeId,
-    /// The top-level types of the references. The text names them and does not define them.
+    /// The top-level types of the referenced schemas. The printed text uses these types by name without
+    /// defining them.
     referenced: BTreeSet<TypeId>,
-    /// The name of each reference, and the id behind its last type.
+    /// For each referenced schema, its name and the exclusive end of its range of type ids. Used to attribute
+    /// errors to a reference.
     origins: Vec<(String, TypeId)>,
     text: String,
 }
 
 impl AvroSchema {
-    /// Parses a schema. Like Confluent, it lets invalid defaults and names pass: many registered schemas have them.
+    /// Parses a schema. Like Confluent, this accepts invalid defaults and names, because many registered
+    /// schemas contain them.
     pub fn parse(text: &str, references: &[Source<'_>]) -> Result<AvroSchema, Invalid> {
         let schema = AvroSchema::parse_once(text, references)?;
-        // Printing moves a type that is used before its definition, and there its name can mean another type.
-        // A registry must be able to read what it stores.
+        // Printing moves a type's definition to its first use, where a name can resolve to a different type.
+        // Parse the printed text too, because a registry must be able to read what it stores.
         if schema.text != text {
             AvroSchema::parse_once(&schema.text, references).map_err(|invalid| {
                 Invalid::new(format!(
@@ -71,7 +75,7 @@ impl AvroSchema {
         Ok(AvroSchema { types, root, referenced, origins, text })
     }
 
-    /// The text as Confluent stores it.
+    /// Returns the schema's text as Confluent stores it.
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -85,7 +89,7 @@ impl AvroSchema {
         record.fields.iter().map(|field| field.name.clone()).collect()
     }
 
-    /// Sorts attributes and aliases.
+    /// Returns the normalized schema, in which attributes and aliases are sorted.
     pub fn normalized(&self) -> Result<AvroSchema, Invalid> {
         AvroSchema::new(
             normalize::normalized(&self.types),
@@ -95,27 +99,27 @@ impl AvroSchema {
         )
     }
 
-    /// The text on several lines.
+    /// Returns the schema's text pretty-printed on multiple lines.
     pub fn pretty(&self) -> String {
         json::parse(&self.text).map_or_else(|_| self.text.clone(), |json| json.pretty())
     }
 
-    /// Why this schema cannot read the records of `writer`.
+    /// Returns the reasons why this schema cannot read records written with `writer`.
     pub fn compare(&self, writer: &AvroSchema, direction: Direction) -> Vec<Finding> {
         compare::findings(self, writer, direction)
     }
 
-    /// The changes from `earlier` that the rules allow, but that spoil data.
+    /// Returns the changes from `earlier` that the compatibility rules allow but that can corrupt data.
     pub fn warnings(&self, earlier: &AvroSchema) -> Vec<Finding> {
         warnings::findings(self, earlier)
     }
 
-    /// Turns a record into one line of JSON.
+    /// Decodes a binary record into single-line JSON.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         record::decode(&self.types, self.root, payload, Dialect::Readable)
     }
 
-    /// Turns JSON into a record. `branch` picks a type of a top-level union by its name.
+    /// Encodes JSON as a binary record. `branch` selects a branch of a top-level union by its type name.
     pub fn encode(&self, json: &str, branch: Option<&str>) -> Result<Vec<u8>, Unencodable> {
         record::encode(&self.types, self.root, json, branch, Dialect::Readable)
     }
@@ -133,7 +137,7 @@ impl AvroSchema {
     }
 }
 
-/// Names for a message: "`A`, `B`", or the first few "and 7 more".
+/// Formats names for an error message as "`A`, `B`". A long list is truncated and ends like "and 7 more".
 fn listed<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     const SHOWN_MAX: usize = 10;
     let count = names.len();

@@ -1,4 +1,5 @@
-//! The types of a schema. They refer to each other by index, so a recursive type needs no pointers.
+//! The in-memory model of an Avro schema. Types refer to each other by index, so recursive types need no
+//! pointers.
 
 use std::collections::BTreeMap;
 use std::ops::Index;
@@ -6,10 +7,10 @@ use std::ops::Index;
 use crate::Position;
 use crate::json::{Json, Object};
 
-/// An index into [`Types`]. A named type has one, however often it is used.
+/// An index into [`AvroTypes`]. All uses of a named type share one id.
 pub(super) type TypeId = usize;
 
-/// The types of a schema and of its references.
+/// The table of all types in an Avro schema and its references, indexed by type id.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Types(pub Vec<Type>);
 
@@ -24,13 +25,14 @@ impl Index<TypeId> for Types {
 #[derive(Clone, Debug)]
 pub(super) struct Type {
     pub shape: Shape,
-    /// Records, enums and fixed types have it.
+    /// The name, doc and aliases. `Some` only for records, enums and fixed types.
     pub named: Option<Named>,
-    /// The attributes that Avro does not define for the shape, `logicalType` among them.
+    /// The attributes that Avro does not reserve for this kind of type, including `logicalType`.
     pub attributes: Object,
     pub position: Position,
 }
 
+/// The kind of an Avro type, with the data specific to that kind.
 #[derive(Clone, Debug)]
 pub(super) enum Shape {
     Primitive(Primitive),
@@ -61,16 +63,16 @@ pub(super) struct Named {
     pub aliases: Vec<Name>,
 }
 
-/// A full name: the namespace, if there is one, a dot and the simple name.
+/// The full name of a named Avro type: `namespace.simple`, or only the simple name if there is no namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(String);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Record {
-    /// Whether its type is `error`, which differs from `record` only in the text.
+    /// Whether the record is declared as `error` instead of `record`. Affects only the printed text.
     pub is_error: bool,
     pub fields: Vec<Field>,
-    /// The index of each field by its name.
+    /// Maps each field name to its index in `fields`.
     pub places: BTreeMap<String, usize>,
 }
 
@@ -80,7 +82,7 @@ pub(super) struct Field {
     pub type_id: TypeId,
     pub doc: Option<String>,
     pub default: Option<Json>,
-    /// `descending` or `ignore`. The usual `ascending` is not kept.
+    /// The field's sort order, `descending` or `ignore`. `None` means the default, `ascending`.
     pub order: Option<&'static str>,
     pub aliases: Vec<String>,
     pub attributes: Object,
@@ -90,9 +92,9 @@ pub(super) struct Field {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Enum {
     pub symbols: Vec<String>,
-    /// The index of each symbol.
+    /// Maps each symbol to its index in `symbols`.
     pub places: BTreeMap<String, usize>,
-    /// What a reader takes for a symbol that it lacks.
+    /// The symbol that a reader substitutes for a written symbol that this enum lacks.
     pub default: Option<String>,
 }
 
@@ -101,7 +103,7 @@ impl Type {
         Type { shape, named: None, attributes: Object::default(), position }
     }
 
-    /// The word in its `type` attribute.
+    /// Returns the Avro keyword for this kind of type, such as `int` or `record`.
     pub(super) fn keyword(&self) -> &'static str {
         match &self.shape {
             Shape::Primitive(primitive) => primitive.keyword(),
@@ -114,7 +116,8 @@ impl Type {
         }
     }
 
-    /// What tells it from the other branches of a union.
+    /// Returns the full name of a named type, or the keyword of any other type. This name identifies a branch
+    /// within a union.
     pub(super) fn full_name(&self) -> &str {
         self.named.as_ref().map_or(self.keyword(), |named| named.name.full())
     }
@@ -129,7 +132,7 @@ impl Type {
 }
 
 impl Types {
-    /// The branches of a union, or any other type as its own only branch.
+    /// Returns the branches of a union. Any other type is returned as a single branch.
     pub(super) fn branches<'a>(&'a self, id: &'a TypeId) -> &'a [TypeId] {
         match &self[*id].shape {
             Shape::Union(branches) => branches,
@@ -137,7 +140,7 @@ impl Types {
         }
     }
 
-    /// A type in a few words, for a message.
+    /// Returns a short description of a type for an error message, such as "array of int".
     pub(super) fn describe(&self, id: TypeId) -> String {
         const BRANCHES_MAX: usize = 6;
         match &self[id].shape {
@@ -182,7 +185,8 @@ impl Primitive {
 }
 
 impl Name {
-    /// A name with a dot brings its own namespace. An empty namespace is none.
+    /// Builds a full name. A `name` that contains a dot specifies its own namespace and overrides `namespace`.
+    /// An empty namespace means no namespace.
     pub(super) fn new(name: &str, namespace: Option<&str>) -> Name {
         match name.rsplit_once('.').unwrap_or((namespace.unwrap_or(""), name)) {
             ("", simple) => Name(simple.to_owned()),

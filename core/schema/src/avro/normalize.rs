@@ -1,4 +1,5 @@
-//! Confluent's normal form: attributes and aliases are sorted, and a default is spelled as its type spells it.
+//! Converts an Avro schema to Confluent's normal form: attributes and aliases are sorted, and numeric defaults
+//! are formatted according to their type.
 
 use super::logical::Logical;
 use super::model::{Primitive, Shape, Type, TypeId, Types};
@@ -26,7 +27,7 @@ pub(super) fn normalized(types: &Types) -> Types {
     normal
 }
 
-/// The attributes of a valid logical type come first.
+/// Returns a type's attributes sorted by key, except that the attributes of a valid logical type come first.
 fn sorted_attributes(annotated: &Type) -> Object {
     let leading: &[&str] = match Logical::of(annotated) {
         Some(Logical::Decimal { scale: 0, .. }) => &["logicalType", "precision"],
@@ -38,15 +39,16 @@ fn sorted_attributes(annotated: &Type) -> Object {
     sorted.sort_keys();
     let mut attributes = Object::default();
     for key in leading.iter().copied().chain(sorted.iter().map(|(key, _)| key)) {
-        attributes.insert(key, sorted.get(key).expect("a logical type has its attributes").clone());
+        attributes.insert(key, sorted.get(key).expect("a valid logical type has all its required attributes").clone());
     }
     attributes
 }
 
-/// Makes `1` into `1.0` where the type is a float or double.
+/// Rewrites the numbers in a default value as floating-point (`1` becomes `1.0`) wherever the type is float or
+/// double.
 ///
-/// Like Confluent, this looks only at the first branch of a union. Confluent drops a default of another branch, which
-/// makes the field required. That default is kept here.
+/// Like Confluent, this considers only the first branch of a union. Confluent drops a default that belongs to
+/// another branch, which makes the field required; this function preserves such a default.
 fn respell_numbers(types: &Types, id: TypeId, default: &mut Json) {
     match (&types[id].shape, &mut default.value) {
         (Shape::Primitive(Primitive::Double), Value::Number(number)) => {
@@ -54,7 +56,7 @@ fn respell_numbers(types: &Types, id: TypeId, default: &mut Json) {
         }
         (Shape::Primitive(Primitive::Float), Value::Number(number)) => {
             let nearest: f64 =
-                java_float(number.as_f64() as f32).parse().expect("Rust reads the floats of Java");
+                java_float(number.as_f64() as f32).parse().expect("Rust parses Java's float notation");
             default.value = nearest.into();
         }
         (Shape::Union(branches), _) if !branches.is_empty() => respell_numbers(types, branches[0], default),

@@ -1,7 +1,8 @@
-//! Reads a schema's JSON into [`Types`].
+//! Parses the JSON text of an Avro schema into [`AvroTypes`].
 //!
-//! Where the specification is silent, this follows Java: a `doc` or `namespace` that is no string counts as absent, a type
-//! may be used before its definition, and it may be defined again in the same way.
+//! Where the specification is silent, the parser follows Avro's Java library: a `doc` or `namespace` that is
+//! not a string counts as absent, a type may be used before its definition, and a type may be redefined
+//! identically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::json::{self, Json, Number, Object, Syntax, Value, shortened};
 use crate::limits::Budget;
 use crate::{Invalid, Position};
 
-/// Names are copied and compared often, and every type repeats its namespace.
+/// The maximum length of a name. Names are copied and compared often, and every type repeats its namespace.
 const NAME_BYTES_MAX: usize = 1_024;
 const TYPE_KEYS: [&str; 10] =
     ["type", "name", "namespace", "doc", "aliases", "fields", "items", "values", "size", "symbols"];
@@ -19,15 +20,16 @@ const FIELD_KEYS: [&str; 6] = ["name", "type", "doc", "default", "order", "alias
 #[derive(Default)]
 pub(super) struct Parser {
     types: Types,
-    /// The named types whose definition is complete, by full name.
+    /// The fully defined named types, by full name.
     defined: BTreeMap<String, TypeId>,
-    /// The names that are used and not yet defined. Each has a placeholder, which its definition overwrites.
+    /// The names that have been used but not yet defined. Each maps to a placeholder type, which the definition
+    /// later overwrites.
     awaited: BTreeMap<String, TypeId>,
     budget: Budget,
 }
 
 impl Parser {
-    /// Reads one text. It may use the types of the texts before it.
+    /// Parses one schema text and returns its root type. The text may use the types of previously parsed texts.
     pub(super) fn document(&mut self, text: &str) -> Result<TypeId, Invalid> {
         let mut json = json::parse_with(text, Syntax { comments: true, trailing_text: false })?;
         json.replace_numbers(&Number::as_jackson_prints);
@@ -36,20 +38,20 @@ impl Parser {
         if let Some((name, &placeholder)) = self.awaited.iter().min_by_key(|(_, id)| **id) {
             return Err(undefined(name, self.types[placeholder].position));
         }
-        // A union can be checked only now, when all of its branches have names.
+        // Check the unions last, because a forward-referenced branch has no name until it is defined.
         for id in first_new..self.types.0.len() {
             self.check_union(id)?;
         }
         Ok(root)
     }
 
-    /// The id that the next text's first type gets.
+    /// Returns the id that the next added type will receive.
     pub(super) fn next_id(&self) -> TypeId {
         self.types.0.len()
     }
 
     pub(super) fn finish(self) -> Types {
-        assert!(self.awaited.is_empty(), "no placeholder outlives its document");
+        assert!(self.awaited.is_empty(), "each document must resolve all its forward references");
         self.types
     }
 
@@ -191,7 +193,7 @@ impl Parser {
     }
 
     fn fixed(&mut self, json: &Json, namespace: Option<&str>) -> Result<TypeId, Invalid> {
-        /// The longest array that Java allocates.
+        /// The maximum size of a fixed type: the length of the largest array that Java can allocate.
         const SIZE_MAX: i64 = i32::MAX as i64 - 8;
         let named = self.named(json, namespace, "a fixed type")?;
         let size = member(json, "size", "a fixed type")?;
@@ -252,7 +254,8 @@ impl Parser {
         Ok(id)
     }
 
-    /// Java's equality, which leaves out docs, aliases and the default of an enum.
+    /// Whether two type definitions are equal by the Java library's rules, which ignore docs, aliases and an
+    /// enum's default.
     fn same_definition(&self, a: &Type, b: &Type) -> bool {
         let same_field = |(a, b): (&Field, &Field)| {
             let same_declaration = a.name == b.name && a.default == b.default && a.order == b.order;
@@ -275,7 +278,7 @@ impl Parser {
     }
 
     fn same_type(&self, a: TypeId, b: TypeId) -> bool {
-        // A name has one id, and so has the placeholder for it.
+        // Compare named types by id: each name has exactly one id, even while it is still a placeholder.
         let has_name = matches!(self.types[a].shape, Shape::Record(_) | Shape::Enum(_) | Shape::Fixed(_));
         if has_name { a == b } else { self.same_definition(&self.types[a], &self.types[b]) }
     }
@@ -285,6 +288,7 @@ impl Parser {
         self.types.0.len() - 1
     }
 
+    /// Rejects a name that is too long, and deducts the cost of handling the name from the work budget.
     fn pay_for_name(&mut self, name: &str, position: Position) -> Result<(), Invalid> {
         if name.len() > NAME_BYTES_MAX {
             let message = format!("the name `{}` is longer than {NAME_BYTES_MAX} bytes", shortened(name));
@@ -294,7 +298,8 @@ impl Parser {
     }
 }
 
-/// Other registries hold names such as `user-id`, whose records must stay readable. `validate` has the rule for new schemas.
+/// Rejects only empty names and names with control characters. Other registries contain names such as
+/// `user-id`, whose records must stay readable; the `validate` module has the stricter rule for new schemas.
 fn check_name(name: &str, position: Position) -> Result<(), Invalid> {
     if name.is_empty() || name.contains(char::is_control) {
         return Err(Invalid::at(position, "a name must not be empty, or have control characters"));
@@ -302,7 +307,8 @@ fn check_name(name: &str, position: Position) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Java reads a string as a number if the field is a float or double. That is how a default can be NaN.
+/// Returns a field's default, converting a string to a number if the field is a float or double, as the Java
+/// library does. This conversion is how a default can be NaN.
 fn field_default(default: &Json, field_type: &Type) -> Result<Json, Invalid> {
     let is_floating = field_type.is(Primitive::Float) || field_type.is(Primitive::Double);
     let Some(text) = default.as_str().filter(|_| is_floating) else { return Ok(default.clone()) };
@@ -329,7 +335,7 @@ fn order_of(field: &Json) -> Result<Option<&'static str>, Invalid> {
     }
 }
 
-/// The aliases without repetitions.
+/// Returns the `aliases` of a type or field, without duplicates.
 fn aliases_of(json: &Json) -> Result<Vec<&str>, Invalid> {
     let Some(aliases) = json.get("aliases") else { return Ok(Vec::new()) };
     let texts: Option<Vec<&str>> =

@@ -1,4 +1,5 @@
-//! The way from the top of a schema or record to one of its parts. It lives on the stack, and costs nothing until it is printed.
+//! The path from the root of an Avro schema or record to a nested part, for error messages. A path is a linked
+//! list on the stack, so it allocates nothing until it is formatted.
 
 use std::fmt;
 
@@ -8,18 +9,18 @@ use crate::json::shortened;
 pub(super) enum Path<'a> {
     Root,
     Field(&'a Path<'a>, &'a str),
-    /// All items of an array.
+    /// Every item of an array, in a path through a schema.
     Items(&'a Path<'a>),
-    /// All values of a map.
+    /// Every value of a map, in a path through a schema.
     Values(&'a Path<'a>),
-    /// One item of an array.
+    /// The array item at an index, in a path through a record.
     Index(&'a Path<'a>, usize),
-    /// One value of a map.
+    /// The map value for a key, in a path through a record.
     Key(&'a Path<'a>, &'a str),
 }
 
 impl Path<'_> {
-    /// The part as the subject of a sentence.
+    /// Returns the path in backticks, or "the schema" for the root, for use as the subject of an error message.
     pub(super) fn subject(&self) -> String {
         match self {
             Path::Root => "the schema".to_owned(),
@@ -28,7 +29,7 @@ impl Path<'_> {
     }
 }
 
-/// Such as `order.items[].tags{}`. A very long path loses its beginning.
+/// Formats the path like `order.items[].tags{}`. A very long path is truncated at the start.
 impl fmt::Display for Path<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const STEPS_MAX: usize = 24;

@@ -1,4 +1,5 @@
-//! Prints a schema as Java's `Schema.toString` does: the same keys in the same order, and each name as short as it can be.
+//! Prints an Avro schema like Java's `Schema.toString`: with the same keys in the same order, and with each
+//! name in its shortest form.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use crate::Invalid;
 use crate::json::{Object, write_string};
 use crate::limits::{Budget, SCHEMA_BYTES_MAX};
 
-/// The stored text. A named type is defined at its first use, unless it is one of `referenced`.
+/// Returns the schema's text as the registry stores it. Each named type is defined at its first use, unless it
+/// is in `referenced`.
 pub(super) fn text(types: &Types, root: TypeId, referenced: &BTreeSet<TypeId>) -> Result<String, Invalid> {
     let mut printer =
         Printer { types, known: referenced.clone(), out: String::new(), budget: Budget::default() };
@@ -17,7 +19,8 @@ pub(super) fn text(types: &Types, root: TypeId, referenced: &BTreeSet<TypeId>) -
 
 struct Printer<'a> {
     types: &'a Types,
-    /// The named types that need no definition any more.
+    /// The named types that are already defined, in the output or in a referenced schema. These types are
+    /// printed by name only.
     known: BTreeSet<TypeId>,
     out: String,
     budget: Budget,
@@ -157,7 +160,8 @@ impl Printer<'_> {
     }
 }
 
-/// How a name is written inside of a namespace.
+/// Returns the shortest form of `name` inside `namespace`: the simple name if the namespaces match and it is
+/// not a keyword, otherwise the full name.
 fn within<'a>(name: &'a Name, namespace: Option<&str>) -> &'a str {
     const KEYWORDS: [&str; 14] = [
         "record", "enum", "array", "map", "union", "fixed", "string", "bytes", "int", "long", "float",

@@ -1,22 +1,25 @@
-//! Whether a reader's type can read a writer's: Avro's rules of resolution, with the verdicts of Java's `SchemaCompatibility`.
+//! Decides whether a reader's type can read a writer's type. Implements Avro's schema resolution rules, with
+//! the same verdicts as Java's `SchemaCompatibility`.
 //!
-//! A pair of records counts as compatible while it is being compared, which ends recursion. The verdicts that rest on this
-//! are remembered, so the order of the comparisons can matter. It is Java's order: nothing stops at the first mismatch.
+//! To terminate recursion, a pair of records is assumed compatible while it is being compared. Verdicts that
+//! depend on this assumption are cached, so the order of comparisons can affect the result. The resolver uses
+//! Java's order, and never short-circuits at the first mismatch.
 
 use std::collections::BTreeMap;
 
 use super::model::{Enum, Field, Primitive, Record, Shape, Type, TypeId, Types};
 use crate::limits::{Budget, Exhausted};
 
-/// Why there is no verdict. Confluent refuses the schema in such a case.
+/// The reason why schema resolution could not reach a verdict. Confluent rejects the schema in such cases.
 #[derive(Debug)]
 pub(super) enum Undecided {
     Exhausted(Exhausted),
-    /// Boxed, because every frame of the recursion holds several results.
+    /// A reader's field matches two of the writer's fields. Boxed to keep the error small, because every frame
+    /// of the recursion contains several results.
     Ambiguous(Box<Ambiguity>),
 }
 
-/// The name and the aliases of a reader's field match two of the writer's fields.
+/// A reader's field whose name and aliases match two fields of the writer's record.
 #[derive(Debug)]
 pub(super) struct Ambiguity {
     pub record: String,
@@ -30,11 +33,12 @@ impl From<Exhausted> for Undecided {
     }
 }
 
+/// Decides, with caching, whether the types of a reader's schema can read those of a writer's schema.
 pub(super) struct Resolver<'a> {
     pub readers: &'a Types,
     pub writers: &'a Types,
     pub budget: Budget,
-    /// By the reader's and the writer's type.
+    /// The cached compatibility verdicts, keyed by (reader type, writer type).
     verdicts: BTreeMap<(TypeId, TypeId), bool>,
 }
 
@@ -53,7 +57,7 @@ impl<'a> Resolver<'a> {
         if let Some(&verdict) = self.verdicts.get(&(reader, writer)) {
             return Ok(verdict);
         }
-        // The entry costs memory, so it counts as more than a lookup.
+        // A cache entry uses memory, so charge more than for a lookup.
         self.budget.spend(4)?;
         self.verdicts.insert((reader, writer), true);
         self.budget.enter()?;
@@ -89,14 +93,15 @@ impl<'a> Resolver<'a> {
         Ok(same_layout && self.names_match(reader, writer)?)
     }
 
-    /// The first branch of the reader's union that reads the writer's type.
+    /// Finds the first branch of the reader's union that can read the writer's type.
     pub(super) fn branch_for(
         &mut self,
         branches: &[TypeId],
         writer: TypeId,
     ) -> Result<Option<TypeId>, Undecided> {
-        // Java compares the fields even of records whose names differ. For a union of hundreds of event types that would use
-        // up the budget, and it only finds that they do not match.
+        // Java compares the fields of records even if their names differ. For a union of hundreds of event
+        // types, that would exhaust the budget only to find mismatches, so large unions compare the names
+        // first.
         const FULLY_COMPARED_MAX: usize = 32;
         let written = &self.writers[writer];
         let asks_name_first = branches.len() > FULLY_COMPARED_MAX && written.named.is_some();
@@ -122,7 +127,8 @@ impl<'a> Resolver<'a> {
         Ok(all)
     }
 
-    /// The writer's field that fills a field of the reader's record `owner`.
+    /// Finds the writer's field that matches `field` of the reader's record `owner` by name or alias. Fails if
+    /// two fields match.
     pub(super) fn written_field<'w>(
         &mut self,
         owner: &Type,
@@ -142,7 +148,7 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// The namespaces of the names do not count, but that of an alias does.
+    /// Whether two named types have the same simple name, or the reader has the writer's full name as an alias.
     pub(super) fn names_match(&mut self, reader: &Type, writer: &Type) -> Result<bool, Exhausted> {
         self.budget.spend(1)?;
         let (Some(reader), Some(writer)) = (&reader.named, &writer.named) else { return Ok(false) };
@@ -150,13 +156,14 @@ impl<'a> Resolver<'a> {
             return Ok(true);
         }
         self.budget.spend(reader.aliases.len())?;
-        // Java spells such an alias with a leading dot, and then never finds it.
+        // Java stores an alias without a namespace with a leading dot if the type has a namespace, and then
+        // never matches it.
         let leaves_namespace = reader.name.namespace().is_some() && writer.name.namespace().is_none();
         Ok(!leaves_namespace && reader.aliases.contains(&writer.name))
     }
 }
 
-/// Whether a value that was written as `from` can be read as `to`.
+/// Whether a value written as `from` can be read as `to`.
 pub(super) fn promotes(from: Primitive, to: Primitive) -> bool {
     use Primitive::{Bytes, Double, Float, Int, Long, String};
     from == to
@@ -170,7 +177,7 @@ pub(super) fn promotes(from: Primitive, to: Primitive) -> bool {
         )
 }
 
-/// The writer's symbols that the reader lacks.
+/// Returns the writer's enum symbols that the reader lacks.
 pub(super) fn missing_symbols<'a>(reader: &Enum, writer: &'a Enum) -> Vec<&'a str> {
     writer.symbols.iter().map(String::as_str).filter(|symbol| !reader.places.contains_key(*symbol)).collect()
 }

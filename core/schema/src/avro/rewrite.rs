@@ -1,4 +1,5 @@
-//! Other texts of one schema: with its references written out, in the form that look-ups compare, and with other tags.
+//! Prints variants of an Avro schema's text: with references inlined, in the canonical form that lookups
+//! compare, or with modified tags.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ impl AvroSchema {
         matches!((self.comparable(), other.comparable()), (Ok(one), Ok(other)) if one == other)
     }
 
-    /// The resolved text, with all sorted that Java keeps in sets and maps.
+    /// Returns the text that equivalence checks compare: references are inlined, and everything that Java
+    /// stores in sets and maps is sorted.
     fn comparable(&self) -> Result<String, Invalid> {
         let mut types = self.types.clone();
         for sorted in &mut types.0 {

@@ -1,11 +1,13 @@
-//! The rules that Confluent enforces only for new schemas: defaults fit their types, and all names are ASCII identifiers.
+//! The Avro rules that Confluent enforces only for new schemas: defaults must match their types, and all names
+//! must be ASCII identifiers.
 
 use super::model::{Field, Primitive, Shape, Type, TypeId, Types};
 use crate::json::{Json, Number, Value};
 use crate::limits::{Budget, Exhausted};
 use crate::{Invalid, Position};
 
-/// `origins` has the name of each reference, and the id behind its last type.
+/// Checks the names and defaults of all types. `reference_ends` contains each referenced schema's name and the
+/// exclusive end of its type ids, to attribute an error to that schema.
 pub(super) fn strictly(types: &Types, origins: &[(String, TypeId)]) -> Result<(), Invalid> {
     let mut budget = Budget::default();
     for (id, checked) in types.0.iter().enumerate() {
@@ -59,7 +61,7 @@ fn check_name(name: &str, position: Position) -> Result<(), Invalid> {
     Err(Invalid::at(position, format!("`{name}` is not valid in a name or namespace: {rule}")))
 }
 
-/// The field's default, if it does not fit the field's type.
+/// Returns the field's default if it does not match the field's type, and `None` if it is valid or absent.
 pub(super) fn invalid_default<'a>(
     types: &Types,
     field: &'a Field,
@@ -71,7 +73,8 @@ pub(super) fn invalid_default<'a>(
     }
 }
 
-/// Java's test. It takes any branch of a union, and any string for an enum or a fixed type.
+/// Whether `value` is a valid default for the type, by the Java library's rules: any branch of a union may
+/// match, and any string matches an enum or a fixed type.
 fn fits(types: &Types, id: TypeId, value: &Json, budget: &mut Budget) -> Result<bool, Exhausted> {
     budget.enter()?;
     let mut verdict = true;

@@ -1,4 +1,5 @@
-//! Changes that Avro's rules allow, although the new schema then reads old records wrongly or not at all.
+//! Finds the schema changes that Avro's compatibility rules allow, but that make the new schema read old
+//! records incorrectly or not at all.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ pub(super) fn findings(new: &AvroSchema, earlier: &AvroSchema) -> Vec<Finding> {
     walk.findings
 }
 
-/// Visits each old type together with the new type that reads it.
+/// Visits each type of the old schema together with the new type that reads it, and collects the warnings.
 struct Walk<'a> {
     resolver: Resolver<'a>,
     visited: BTreeSet<(TypeId, TypeId)>,
@@ -46,7 +47,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// The branch that readers choose: the same type if it is there, or else the first that takes the value.
+    /// Finds the union branch that a reader selects for the `old` type: the branch of the same type if present,
+    /// otherwise the first branch that can read the value.
     fn successor(&mut self, branches: &[TypeId], old: TypeId) -> Result<Option<TypeId>, Undecided> {
         self.resolver.budget.spend(branches.len())?;
         let (readers, old) = (self.resolver.readers, &self.resolver.writers[old]);
@@ -103,7 +105,7 @@ impl Walk<'_> {
         self.renames(new, &added, old, &kept, path)
     }
 
-    /// Looks among the `added` fields for old ones under a new name.
+    /// Warns about each `added` field that looks like a removed field under a new name.
     fn renames(
         &mut self,
         new: &Record,
@@ -113,7 +115,7 @@ impl Walk<'_> {
         path: &Path<'_>,
     ) -> Result<(), Undecided> {
         let removed: Vec<&Field> = old.fields.iter().filter(|field| !kept.contains(&field.name)).collect();
-        // Without a default, the compatibility check refuses the field and suggests the alias.
+        // Skip fields without a default: the compatibility check already rejects them and suggests the alias.
         for field in added.iter().filter(|field| field.default.is_some()) {
             self.resolver.budget.spend(8 * removed.len())?;
             let is_only_change = added.len() == 1 && removed.len() == 1;
@@ -129,7 +131,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether the two fields have the same type, apart from null.
+    /// Whether the two fields have the same type, ignoring a null branch.
     fn hold_the_same(&self, new: &Field, old: &Field) -> bool {
         let (readers, writers) = (self.resolver.readers, self.resolver.writers);
         let new = readers.branches(&new.type_id).iter().map(|&id| readers[id].simple_name());
@@ -256,7 +258,7 @@ impl Walk<'_> {
     fn namespace(&mut self, new: &Type, old: &Type, path: &Path<'_>) {
         const CODE: &str = "NAMESPACE_CHANGED";
         let (Some(new), Some(old)) = (&new.named, &old.named) else { return };
-        // Inner types move with the outer one, so one warning is enough.
+        // Nested types inherit the enclosing namespace, so one warning is enough.
         let is_reported = self.findings.iter().any(|finding| finding.code == CODE);
         if new.name != old.name && !is_reported && !new.aliases.contains(&old.name) {
             let (new, old) = (new.name.full(), old.name.full());
@@ -274,7 +276,8 @@ impl Walk<'_> {
     }
 }
 
-/// The logical type, or the name that Kafka Connect gives a primitive: Debezium states its time units in that way.
+/// Returns the name of the logical type, or else a primitive's Kafka Connect name (`connect.name`), which
+/// Debezium uses to declare time units.
 fn meaning_of(annotated: &Type, logical: Option<Logical>) -> Option<String> {
     match (logical, &annotated.shape) {
         (Some(logical), _) => Some(logical.to_string()),
@@ -283,7 +286,7 @@ fn meaning_of(annotated: &Type, logical: Option<Logical>) -> Option<String> {
     }
 }
 
-/// `0` and `0.0` are one default.
+/// Whether two defaults are equal. Treats `0` and `0.0` as the same value.
 fn same_value(a: &Json, b: &Json) -> bool {
     match (a.as_number(), b.as_number()) {
         (Some(a), Some(b)) if a.is_integer() != b.is_integer() => a.as_f64() == b.as_f64(),
@@ -291,7 +294,7 @@ fn same_value(a: &Json, b: &Json) -> bool {
     }
 }
 
-/// What `user_id` and `userId` have in common.
+/// Lowercases a name and removes its underscores, so that `user_id` and `userId` compare equal.
 fn letters(name: &str) -> String {
     name.replace('_', "").to_lowercase()
 }

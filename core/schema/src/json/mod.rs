@@ -1,7 +1,8 @@
-//! JSON that keeps the order of keys, the spelling of numbers and the position of each value.
+//! A JSON representation that preserves the order of keys, the original text of numbers and the source position
+//! of each value.
 //!
-//! A stored schema must equal Confluent's to the byte, so this module reads and prints as Java's Jackson does.
-//! `serde_json` keeps order and numbers only with features that would change it for the whole workspace.
+//! A stored schema must match Confluent's byte for byte, so this module parses and prints like Java's Jackson.
+//! `serde_json` preserves key order and number text only with features that would affect the entire workspace.
 
 mod number;
 mod parse;
@@ -16,11 +17,13 @@ pub use print::write_string;
 
 use crate::Position;
 
-/// A value and where it begins. `Display` prints it without spaces. Equality ignores positions and the order of keys.
+/// A JSON value with its source position. `Display` prints compact JSON. Equality ignores positions and the
+/// order of keys.
 #[derive(Clone, Debug)]
 pub struct Json {
     pub value: Value,
-    /// Its first character, or [`Position::START`] if it was not parsed.
+    /// The position of the value's first character, or [`TextPosition::START`] if the value was not parsed from
+    /// text.
     pub position: Position,
 }
 
@@ -58,42 +61,44 @@ impl From<&str> for Json {
 }
 
 impl Json {
-    /// The member of an object. `None` if this is no object.
+    /// Returns the object member named `key`. Returns `None` if the key is absent or the value is not an
+    /// object.
     pub fn get(&self, key: &str) -> Option<&Json> {
         self.as_object()?.get(key)
     }
 
-    /// Whether this is `null`.
+    /// Whether the value is `null`.
     pub fn is_null(&self) -> bool {
         matches!(self.value, Value::Null)
     }
 
-    /// The boolean, if this is one.
+    /// Returns the boolean, or `None` if the value has another type.
     pub fn as_bool(&self) -> Option<bool> {
         if let Value::Bool(value) = self.value { Some(value) } else { None }
     }
 
-    /// The number, if this is one.
+    /// Returns the number, or `None` if the value has another type.
     pub fn as_number(&self) -> Option<&Number> {
         if let Value::Number(number) = &self.value { Some(number) } else { None }
     }
 
-    /// The string, if this is one.
+    /// Returns the string, or `None` if the value has another type.
     pub fn as_str(&self) -> Option<&str> {
         if let Value::String(text) = &self.value { Some(text) } else { None }
     }
 
-    /// The items, if this is an array.
+    /// Returns the array's items, or `None` if the value has another type.
     pub fn as_array(&self) -> Option<&[Json]> {
         if let Value::Array(items) = &self.value { Some(items) } else { None }
     }
 
-    /// The members, if this is an object.
+    /// Returns the object, or `None` if the value has another type.
     pub fn as_object(&self) -> Option<&Object> {
         if let Value::Object(object) = &self.value { Some(object) } else { None }
     }
 
-    /// The value for an error message: a scalar as it is written but shortened, otherwise "an array" or "an object".
+    /// Describes the value for an error message: a scalar as truncated JSON text, otherwise "an array" or "an
+    /// object".
     pub fn describe(&self) -> String {
         match &self.value {
             Value::Array(_) => "an array".to_owned(),
@@ -103,7 +108,7 @@ impl Json {
         }
     }
 
-    /// Replaces every number, at any depth.
+    /// Replaces every number, at any depth, with the result of `replace`.
     pub fn replace_numbers(&mut self, replace: &dyn Fn(&Number) -> Value) {
         match &mut self.value {
             Value::Number(number) => self.value = replace(number),
@@ -123,7 +128,7 @@ impl Json {
     }
 }
 
-/// A user's text, cut to a length that suits a message.
+/// Truncates user-supplied text to a length suitable for an error message.
 pub fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 60;
     match text.char_indices().nth(CHARS_MAX) {
@@ -132,16 +137,16 @@ pub fn shortened(text: &str) -> String {
     }
 }
 
-/// The order of Java's strings, which compares UTF-16 code units.
+/// Compares strings in the same order as Java, by UTF-16 code units.
 pub fn java_order(a: &str, b: &str) -> Ordering {
     a.encode_utf16().cmp(b.encode_utf16())
 }
 
-/// The members of an object, in the order in which their keys first appeared.
+/// The members of a JSON object, in the order in which their keys first appeared.
 #[derive(Clone, Debug, Default)]
 pub struct Object {
     members: Vec<(String, Json)>,
-    /// The place of each key in `members`. Empty while the object is small enough to search.
+    /// Maps each key to its index in `members`. Empty while the object is small enough for a linear search.
     places: BTreeMap<String, usize>,
 }
 
@@ -156,12 +161,12 @@ impl Object {
         }
     }
 
-    /// The value of a key.
+    /// Returns the value for `key`.
     pub fn get(&self, key: &str) -> Option<&Json> {
         self.place(key).map(|place| &self.members[place].1)
     }
 
-    /// Adds a member. As in Jackson, a repeated key keeps its first place and takes the last value.
+    /// Inserts a member. As in Jackson, a duplicate key retains its original position and replaces the value.
     pub fn insert(&mut self, key: impl Into<String>, value: Json) {
         let key = key.into();
         if let Some(place) = self.place(&key) {
@@ -176,27 +181,27 @@ impl Object {
         }
     }
 
-    /// The members in order.
+    /// Iterates over the members in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Json)> {
         self.members.iter().map(|(key, value)| (key.as_str(), value))
     }
 
-    /// The members in order, to change their values.
+    /// Iterates over the members in order, with mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&str, &mut Json)> {
         self.members.iter_mut().map(|(key, value)| (key.as_str(), value))
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether it has no members.
+    /// Whether the object has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Sorts its keys and those of all objects in it, in [`java_order`].
+    /// Sorts the keys of this object and of all nested objects in [`java_order`].
     pub fn sort_keys(&mut self) {
         let mut members = std::mem::take(self).members;
         members.sort_by(|a, b| java_order(&a.0, &b.0));

@@ -1,38 +1,39 @@
-//! Numbers as they were written, and as Java prints them.
+//! JSON numbers that preserve their source text, and functions that format floating-point numbers like Java.
 
 use super::Value;
 
-/// A number in JSON's syntax, as it was written. `1.0` and `1` are not equal.
+/// A JSON number, stored as its source text. Equality compares the text, so `1.0` and `1` differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Number(pub(super) String);
 
 impl Number {
-    /// The number that `text` spells, if it is one in JSON's syntax.
+    /// Creates a number from `text`. Returns `None` if the text is not a valid JSON number.
     pub fn new(text: &str) -> Option<Number> {
         if length(text.as_bytes()) == Some(text.len()) { Some(Number(text.to_owned())) } else { None }
     }
 
-    /// The spelling.
+    /// Returns the number's source text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether it is written without a fraction and without an exponent.
+    /// Whether the number is written without a fraction or exponent.
     pub fn is_integer(&self) -> bool {
         !self.0.contains(['.', 'e', 'E'])
     }
 
-    /// Its value, if it is written as an integer and fits.
+    /// Returns the value if the number is written as an integer and fits in an `i64`.
     pub fn as_i64(&self) -> Option<i64> {
         self.0.parse().ok()
     }
 
-    /// The nearest double, which may be infinite.
+    /// Returns the nearest `f64`, which may be infinite.
     pub fn as_f64(&self) -> f64 {
-        self.0.parse().expect("Rust reads every number of JSON")
+        self.0.parse().expect("every JSON number parses as an f64")
     }
 
-    /// What Jackson prints after it has read the number with its default settings: an integer of any size, or a double.
+    /// Returns the value that Jackson would print after parsing this number with its default settings: an
+    /// arbitrary-size integer or a double.
     pub fn as_jackson_prints(&self) -> Value {
         if self.0 == "-0" {
             Value::Number(0.into())
@@ -50,7 +51,7 @@ impl From<i64> for Number {
     }
 }
 
-/// As Jackson writes a double: one that is not finite becomes a string.
+/// Converts a double as Jackson writes it: a non-finite value becomes a string.
 impl From<f64> for Value {
     fn from(value: f64) -> Value {
         let text = java_double(value);
@@ -58,7 +59,7 @@ impl From<f64> for Value {
     }
 }
 
-/// The length of the number that `bytes` begins with.
+/// Returns the length of the JSON number at the start of `bytes`, or `None` if there is no valid number.
 pub(super) fn length(bytes: &[u8]) -> Option<usize> {
     let after_digits = |start: usize| {
         let count = bytes[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -80,17 +81,18 @@ pub(super) fn length(bytes: &[u8]) -> Option<usize> {
     Some(end)
 }
 
-/// Java's `Double.toString`, as of Java 19: `1.0`, `0.001`, `1.0E7`, `NaN`, `-Infinity`.
+/// Formats a double like `Double.toString` in Java 19 and later: `1.0`, `0.001`, `1.0E7`, `NaN`, `-Infinity`.
 pub fn java_double(value: f64) -> String {
     java_notation(&format!("{value:e}"), &format!("{value:.1e}"))
 }
 
-/// Java's `Float.toString`.
+/// Formats a float like Java's `Float.toString`.
 pub fn java_float(value: f32) -> String {
     java_notation(&format!("{value:e}"), &format!("{value:.1e}"))
 }
 
-/// Java prints the shortest digits that identify the number, but at least two.
+/// Converts Rust's scientific notation to Java's notation. Java prints the fewest digits that identify the
+/// number, but at least two.
 fn java_notation(shortest: &str, two_digits: &str) -> String {
     let scientific = if shortest.contains('.') { shortest } else { two_digits };
     let Some((mantissa, exponent)) = scientific.split_once('e') else {

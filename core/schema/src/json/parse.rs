@@ -1,27 +1,28 @@
-//! Reads JSON.
+//! A recursive-descent JSON parser that records the position of each value.
 
 use super::{Json, Number, Object, Value, number};
 use crate::limits::DEPTH_MAX;
 use crate::{Invalid, Position};
 
-/// Jackson's limit. It also bounds the arithmetic on a number's digits.
+/// The maximum length of a number's text, the same as in Jackson. Also bounds the cost of arithmetic on the
+/// digits.
 const NUMBER_BYTES_MAX: usize = 1_000;
 
-/// What a text may contain besides standard JSON.
+/// The extensions to standard JSON that the parser accepts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Syntax {
-    /// `// ...` and `/* ... */`.
+    /// Whether to allow `// ...` and `/* ... */` comments.
     pub comments: bool,
-    /// Anything after the first value. It is not read.
+    /// Whether to ignore any text after the first value.
     pub trailing_text: bool,
 }
 
-/// Reads one value of standard JSON. A byte order mark in front is skipped.
+/// Parses one standard JSON value. Skips a leading byte order mark.
 pub fn parse(text: &str) -> Result<Json, Invalid> {
     parse_with(text, Syntax::default())
 }
 
-/// Reads one value of JSON with extensions.
+/// Parses one JSON value, allowing the extensions in `syntax`.
 pub fn parse_with(text: &str, syntax: Syntax) -> Result<Json, Invalid> {
     let rest = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser { rest, position: Position::START, syntax };
@@ -37,7 +38,7 @@ pub fn parse_with(text: &str, syntax: Syntax) -> Result<Json, Invalid> {
 
 struct Parser<'a> {
     rest: &'a str,
-    /// Where `rest` begins.
+    /// The position of the first unparsed character.
     position: Position,
     syntax: Syntax,
 }
@@ -76,13 +77,14 @@ impl<'a> Parser<'a> {
         Ok(Value::Object(object))
     }
 
-    /// Skips the opening bracket, and says whether the closing one followed at once.
+    /// Consumes the opening bracket of an array or object. Returns `true` if the closing bracket follows
+    /// immediately, and consumes that too.
     fn open(&mut self, close: u8) -> Result<bool, Invalid> {
         self.advance(1);
         self.take(close)
     }
 
-    /// Says whether the closing bracket came.
+    /// Consumes the comma or closing bracket after an item or member. Returns `true` for the closing bracket.
     fn comma_or(&mut self, close: u8) -> Result<bool, Invalid> {
         if self.take(close)? {
             return Ok(true);
@@ -214,7 +216,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Skips space, and then `byte` if it comes next.
+    /// Skips whitespace, then consumes `byte` if it is next. Returns whether `byte` was consumed.
     fn take(&mut self, byte: u8) -> Result<bool, Invalid> {
         self.skip_space()?;
         let found = self.peek() == Some(byte);

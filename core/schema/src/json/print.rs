@@ -1,4 +1,4 @@
-//! Prints JSON.
+//! Prints JSON in compact or indented form.
 
 use std::fmt;
 
@@ -13,12 +13,12 @@ impl fmt::Display for Json {
 }
 
 impl Json {
-    /// Appends the value without spaces.
+    /// Appends the value to `out` as compact JSON.
     pub fn write(&self, out: &mut String) {
         self.write_indented(out, None);
     }
 
-    /// The value with a line for each member and item.
+    /// Returns the value as indented JSON, with one line per member or item.
     pub fn pretty(&self) -> String {
         let mut out = String::new();
         self.write_indented(&mut out, Some(0));
@@ -59,7 +59,7 @@ impl Json {
 }
 
 fn break_line(out: &mut String, level: Option<usize>) {
-    // Without a bound, a long array deep inside would grow to hundreds of times its size.
+    // Cap the indentation. Otherwise a long, deeply nested array would grow to hundreds of times its size.
     const INDENTED_LEVELS_MAX: usize = 32;
     if let Some(level) = level {
         out.push('\n');
@@ -67,7 +67,8 @@ fn break_line(out: &mut String, level: Option<usize>) {
     }
 }
 
-/// Appends a string in quotes. Like Jackson, it escapes only what JSON demands.
+/// Appends `text` to `out` as a quoted JSON string. Like Jackson, it escapes only the characters that JSON
+/// requires.
 pub fn write_string(out: &mut String, text: &str) {
     out.push('"');
     let mut rest = text;

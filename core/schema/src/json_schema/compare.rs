@@ -1,8 +1,10 @@
-//! Decides which pairs of nodes fit: whether the reader's node takes all that the writer's node allows.
+//! Decides which pairs of JSON Schema nodes are compatible, meaning that the reader's node accepts every value
+//! that the writer's node allows.
 //!
-//! Schemas can be recursive, so a pair may depend on itself. Every pair counts as fitting until `rules` finds a fault in it.
-//! Then the pairs that relied on it are judged again. What is left at the end is the largest set of pairs that fit, whatever
-//! the order was. Nothing here recurses, so a chain of ten thousand definitions needs no stack.
+//! Schemas can be recursive, so a pair may depend on itself. Each pair is assumed compatible until the `rules`
+//! module finds an incompatibility; the pairs that depended on it are then re-evaluated. The fixed point is the
+//! largest set of compatible pairs, regardless of evaluation order. The algorithm is iterative, so a chain of
+//! ten thousand definitions cannot overflow the stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,21 +14,23 @@ use super::rules::{Fault, Judge};
 use crate::Policy;
 use crate::limits::{Budget, Exhausted};
 
-/// What the first look at a pair counts for. It bounds the memory of a comparison, too.
+/// The work steps charged when a comparison first encounters a pair of nodes. Also bounds the comparison's
+/// memory.
 const STEPS_PER_PAIR: usize = 16;
 
+/// A writer's node and a reader's node to compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pair {
     pub(super) writer: NodeId,
     pub(super) reader: NodeId,
-    /// Inside of a `not`, the two schemas have changed their roles.
+    /// Whether the two schemas have swapped the roles of reader and writer, as they do inside a `not`.
     pub(super) is_swapped: bool,
 }
 
-/// How far a comparison follows a `$ref` that points at another `$ref`.
+/// How far a comparison follows a `$ref` that points to another `$ref`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Chains {
-    /// As Confluent does, which sees no change behind the second one.
+    /// Follows only the first `$ref`, like Confluent, which misses any change beyond the second `$ref`.
     FirstLink,
     ToTheEnd,
 }
@@ -35,10 +39,12 @@ pub(super) enum Chains {
 struct Verdict {
     pair: Pair,
     fits: bool,
-    /// The verdicts that were told that this pair fits.
+    /// The indexes of the verdicts that assumed this pair is compatible. They are re-evaluated if the pair
+    /// turns out to be incompatible.
     relied_on_by: Vec<usize>,
 }
 
+/// The state of one compatibility check between a writer's and a reader's JSON schema.
 #[derive(Debug)]
 pub(super) struct Comparison<'a> {
     writer: &'a Model,
@@ -48,11 +54,12 @@ pub(super) struct Comparison<'a> {
     pub(super) budget: Budget,
     index: BTreeMap<Pair, usize>,
     verdicts: Vec<Verdict>,
-    /// The verdicts to judge, for the first time or again.
+    /// The indexes of the verdicts that await evaluation or re-evaluation.
     pending: BTreeSet<usize>,
-    /// The verdict that is being judged.
+    /// The index of the verdict being evaluated.
     current: Option<usize>,
-    /// A registry keeps schemas for long, so compiled patterns live only as long as the comparison.
+    /// The compiled patterns by source text, with `None` for an unsupported pattern. Cached per comparison
+    /// instead of per schema, because a registry retains schemas for a long time.
     matchers: BTreeMap<&'a str, Option<Matcher>>,
 }
 
@@ -80,19 +87,20 @@ impl<'a> Comparison<'a> {
         Pair { writer: self.writer.root, reader: self.reader.root, is_swapped: false }
     }
 
-    /// The models of the pair's writer and reader.
+    /// Returns the models that contain the pair's writer node and reader node, in that order.
     pub(super) fn models(&self, pair: Pair) -> (&'a Model, &'a Model) {
         if pair.is_swapped { (self.reader, self.writer) } else { (self.writer, self.reader) }
     }
 
-    /// The pair behind its `$ref`s.
+    /// Returns the pair with each `$ref` node replaced by its target.
     pub(super) fn follow(&self, pair: Pair) -> Pair {
         let (writer, reader) = self.models(pair);
         let follow = if self.chains == Chains::FirstLink { Model::follow_once } else { Model::follow };
         Pair { writer: follow(writer, pair.writer), reader: follow(reader, pair.reader), ..pair }
     }
 
-    /// The faults of a pair that has been followed, once all that it depends on is decided. None means that it fits.
+    /// Returns the incompatibilities of a pair whose `$ref`s were already followed, after evaluating all pairs
+    /// that it depends on. An empty list means that the pair is compatible.
     pub(super) fn faults(&mut self, pair: Pair) -> Result<Vec<Fault<'a>>, Exhausted> {
         loop {
             let faults = Judge::run(self, pair)?;
@@ -104,7 +112,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn settle(&mut self) -> Result<(), Exhausted> {
-        // The newest go first. They are the deepest, so a pair is seldom judged again before all its parts are decided.
+        // Evaluate the newest pairs first. They are the deepest, so a pair is rarely re-evaluated before all
+        // its parts are decided.
         while let Some(next) = self.pending.pop_last() {
             if !self.verdicts[next].fits {
                 continue;
@@ -119,7 +128,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Whether a pair fits, as far as is known. A no is final.
+    /// Returns the provisional verdict for a pair, and queues the pair for evaluation if it is new. `false` is
+    /// final, but `true` may be revised.
     pub(super) fn fits(&mut self, pair: Pair) -> Result<bool, Exhausted> {
         self.budget.spend(1)?;
         let pair = self.follow(pair);
@@ -136,7 +146,8 @@ impl<'a> Comparison<'a> {
         Ok(verdict.fits)
     }
 
-    /// Nothing if the pattern cannot be run.
+    /// Whether `pattern` matches anywhere in `text`. Returns `None` if the regex engine does not support the
+    /// pattern.
     pub(super) fn is_found(&mut self, pattern: &'a Pattern, text: &str) -> Result<Option<bool>, Exhausted> {
         self.budget.spend(1 + pattern.written.len() / 64)?;
         if !self.matchers.contains_key(pattern.written.as_str()) {

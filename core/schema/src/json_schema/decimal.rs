@@ -1,20 +1,21 @@
-//! Exact decimal numbers. With floats, 0.3 would be no multiple of 0.1, and the limits of a 64-bit integer would be blurred.
+//! Exact decimal numbers for JSON Schema's numeric keywords. With floats, 0.3 would not be a multiple of 0.1,
+//! and the bounds of a 64-bit integer would be rounded.
 
 use std::cmp::Ordering;
 use std::fmt;
 
-/// A JSON number: `digits` times ten to the power of `exponent`.
+/// An exact JSON number with the value `digits` times ten to the power of `exponent`.
 #[derive(Debug, Clone)]
 pub(super) struct Decimal {
     written: String,
     is_negative: bool,
-    /// Without zeros at either end, so zero has none.
+    /// The significant digits, without leading or trailing zeros. Empty for zero.
     digits: String,
     exponent: i64,
 }
 
 impl Decimal {
-    /// Takes a number in JSON's syntax.
+    /// Parses `text`, which must be a valid JSON number.
     pub(super) fn new(written: &str) -> Decimal {
         let (padded, last_place) = split(written);
         let zeros = padded.len() - padded.trim_end_matches('0').len();
@@ -24,7 +25,7 @@ impl Decimal {
         Decimal { written: written.to_owned(), is_negative, digits, exponent }
     }
 
-    /// What Java's `BigDecimal` prints for a number with a fraction or an exponent: `1.50`, `1E+3`, `1E-7`.
+    /// Formats a JSON number as Java's `BigDecimal` prints it, such as `1.50`, `1E+3` or `1E-7`.
     pub(super) fn as_java_prints(written: &str) -> String {
         let (digits, exponent) = split(written);
         let significant = digits.trim_start_matches('0');
@@ -45,7 +46,7 @@ impl Decimal {
         &self.written
     }
 
-    /// One spelling for all numbers of this value.
+    /// Returns a canonical text that is identical for all numerically equal values.
     pub(super) fn canonical(&self) -> String {
         format!("{}0{}e{}", if self.is_negative { "-" } else { "" }, self.digits, self.exponent)
     }
@@ -71,21 +72,23 @@ impl Decimal {
         }
     }
 
-    /// A key that sorts by absolute value: the place of the first digit, and then the digits.
+    /// Returns a key that sorts by absolute value: the decimal position of the first digit, then the digits.
     fn magnitude(&self) -> (i64, &str) {
         if self.is_zero() { (i64::MIN, "") } else { (self.digits.len() as i64 + self.exponent, &self.digits) }
     }
 
-    /// A divisor of more than 37 significant digits divides only itself and its products with ten.
+    /// Whether this number is an integer multiple of `divisor`. If the divisor has more than 37 significant
+    /// digits, only zero and the divisor times a power of ten count as multiples.
     pub(super) fn is_multiple_of(&self, divisor: &Decimal) -> bool {
-        /// The divisor fits 128 bits, so it has fewer factors 2 or 5 than this, and more zeros change nothing.
+        /// The maximum number of trailing zeros to append to the dividend. The divisor fits in 128 bits, so it
+        /// has fewer factors of 2 or 5 than this, and more zeros cannot change the result.
         const ZEROS_MAX: i64 = 128;
         const DIGITS_MAX: usize = 37;
         if self.is_zero() {
             return true;
         }
         let zeros = self.exponent - divisor.exponent;
-        // The last digit is not zero, so a divisor with a higher last place leaves a rest.
+        // The last digit is nonzero, so a divisor with a larger exponent always leaves a remainder.
         if divisor.is_zero() || zeros < 0 {
             return false;
         }
@@ -98,7 +101,7 @@ impl Decimal {
     }
 }
 
-/// All digits as they are written, and the power of ten of the last one.
+/// Splits a JSON number into all its mantissa digits, and the power of ten of the last digit.
 fn split(written: &str) -> (String, i64) {
     let unsigned = written.trim_start_matches('-');
     let (mantissa, power) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));

@@ -1,4 +1,5 @@
-//! The text of a schema with those of its references, and where in them a `$ref` leads. Nothing is ever fetched.
+//! Indexes a JSON schema's document and its referenced documents, and resolves each `$ref` within them. Never
+//! fetches a URI.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,7 +9,7 @@ use crate::Invalid;
 use crate::json::{Json, Value, shortened};
 use crate::limits::Budget;
 
-/// Each `$id` and `$ref` costs a copy of the URI that it is resolved against.
+/// The maximum length of a base URI. Each `$id` and `$ref` copies the URI that it is resolved against.
 const URI_BYTES_MAX: usize = 2_048;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +17,7 @@ pub(super) enum Draft {
     Four,
     Six,
     Seven,
-    /// 2020-12. Confluent reads 2019-09 as that, too.
+    /// Draft 2020-12. Confluent also reads draft 2019-09 as 2020-12.
     Modern,
 }
 
@@ -41,17 +42,18 @@ impl Draft {
     }
 }
 
-/// A value, with all that its meaning as a schema depends on.
+/// A JSON value in a schema document, with the context needed to interpret it as a schema: its draft, document
+/// and base URI.
 #[derive(Debug, Clone)]
 pub(super) struct Located<'j> {
     pub(super) json: &'j Json,
     pub(super) draft: Draft,
-    /// The name of the reference that it stands in.
+    /// The name of the referenced schema that contains the value. `None` for the main schema.
     reference: Option<&'j str>,
     document: &'j Json,
-    /// The nearest schema around it that has an `$id`, or else the document.
+    /// The nearest enclosing schema that has an `$id`, or else the document's root.
     resource: &'j Json,
-    /// The URI that its `$ref`s are resolved against.
+    /// The base URI against which the value's `$ref`s are resolved.
     pub(super) base: Rc<str>,
 }
 
@@ -65,12 +67,13 @@ impl<'j> Located<'j> {
         Located { json, draft, reference, document: json, resource: json, base: base.into() }.inner(json)
     }
 
-    /// A value inside of this one.
+    /// Returns the location of `json`, a value nested in this one. Updates the base URI if `json` has an `$id`.
     pub(super) fn inner(&self, json: &'j Json) -> Result<Located<'j>, Invalid> {
         let mut inner = Located { json, ..self.clone() };
         let (id, _) = uri::split_fragment(inner.id().unwrap_or(""));
         if !id.is_empty() {
-            // A reference's name and its `$id` are often the same relative path, which must not be doubled.
+            // A reference's name and its `$id` are often the same relative path, which must not be applied
+            // twice.
             let is_own_name = std::ptr::eq(json, self.document) && self.base.ends_with(&format!("/{id}"));
             if !is_own_name {
                 inner.base = uri::resolve(&self.base, id).into();
@@ -87,7 +90,7 @@ impl<'j> Located<'j> {
         self.json.get(self.draft.id_keyword())?.as_str()
     }
 
-    /// An error at a value of the same document.
+    /// Creates an error at the position of `json`, which must be in the same document as this value.
     pub(super) fn invalid(&self, json: &Json, message: String) -> Invalid {
         let invalid = Invalid::at(json.position, message);
         match self.reference {
@@ -100,16 +103,17 @@ impl<'j> Located<'j> {
 #[derive(Debug)]
 pub(super) enum Target<'j> {
     Schema(Located<'j>),
-    /// A schema of json-schema.org that describes schemas. Confluent has those built in.
+    /// A meta-schema from json-schema.org. Confluent has these built in.
     MetaSchema,
 }
 
+/// The main document and the referenced documents of a JSON schema, indexed for resolving `$ref`s.
 #[derive(Debug)]
 pub(super) struct Documents<'j> {
     pub(super) root: Located<'j>,
-    /// References by their names, and schemas by their `$id`. Of two with one URI, the first counts.
+    /// The referenced documents by name, and the schemas by `$id`. If two have the same URI, the first wins.
     by_uri: BTreeMap<Rc<str>, Located<'j>>,
-    /// Schemas by their resource and their anchor.
+    /// The schemas that have an anchor, keyed by the address of their enclosing resource and the anchor's name.
     by_anchor: BTreeMap<(*const Json, &'j str), Located<'j>>,
 }
 
@@ -124,7 +128,8 @@ impl<'j> Documents<'j> {
 
         let mut named = Vec::new();
         for (name, json) in references {
-            // Confluent has one loader for the old drafts and one for the new. The root picks it for all documents.
+            // Confluent has one loader for the old drafts and one for the new. The root document selects the
+            // loader for all documents.
             let own_draft =
                 Draft::declared_by(json).filter(|&own| own != Draft::Modern && draft != Draft::Modern);
             let (bare, _) = uri::split_fragment(name);
@@ -141,7 +146,7 @@ impl<'j> Documents<'j> {
         Ok(documents)
     }
 
-    /// Notes the `$id`s and anchors of a document.
+    /// Adds the `$id`s and anchors of a document to the lookup tables.
     fn index(&mut self, document: Located<'j>, budget: &mut Budget) -> Result<(), Invalid> {
         let mut waiting = vec![document];
         while let Some(here) = waiting.pop() {
@@ -154,7 +159,8 @@ impl<'j> Documents<'j> {
             for anchor in anchors.into_iter().chain([old_anchor]).flatten() {
                 self.by_anchor.entry((here.resource, anchor)).or_insert_with(|| here.clone());
             }
-            // The arrays of `enum` and `examples` hold documents, whose `$id` names no schema.
+            // The `enum` and `examples` arrays contain instance data, in which an `$id` does not identify a
+            // schema.
             let is_data =
                 |key: &str, value: &Json| matches!(key, "enum" | "examples") && value.as_array().is_some();
             let inside: Vec<&Json> = match &here.json.value {
@@ -177,7 +183,8 @@ impl<'j> Documents<'j> {
         Ok(())
     }
 
-    /// Where the `$ref` of the schema `from` leads. `written` is its value, and `reference` the text of that.
+    /// Resolves a `$ref` in the schema `from`. `reference` is the `$ref`'s text, and `ref_value` is its JSON
+    /// value, which provides the position for errors.
     pub(super) fn resolve(
         &self,
         from: &Located<'j>,
@@ -189,7 +196,8 @@ impl<'j> Documents<'j> {
         let (name, fragment) = uri::split_fragment(reference);
         let starts = if name.is_empty() {
             let at = |json| Located { json, resource: json, ..from.clone() };
-            // Before 2019-09, Confluent looks in the whole document first, also from inside of a schema with an `$id`.
+            // Before 2019-09, Confluent searches from the document's root first, even inside a schema with an
+            // `$id`.
             let mut starts = vec![at(from.resource), self.document_of(from)];
             if from.draft != Draft::Modern {
                 starts.reverse();
@@ -228,7 +236,8 @@ impl<'j> Documents<'j> {
         })
     }
 
-    /// Follows an anchor or a JSON pointer.
+    /// Resolves a URI fragment, either an anchor or a JSON pointer, relative to `start`. Returns `None` if the
+    /// target does not exist.
     fn find(
         &self,
         start: Located<'j>,
@@ -242,7 +251,7 @@ impl<'j> Documents<'j> {
             return Ok(self.by_anchor.get(&(std::ptr::from_ref(start.resource), fragment)).cloned());
         };
         let mut keys: Vec<String> = pointer.split('/').map(uri::unescape).collect();
-        // Confluent finds `#/$defs/a` under `definitions`, too, but not the other way round.
+        // Confluent also finds `#/$defs/a` under `definitions`, but not the reverse.
         if keys[0] == "$defs"
             && keys.len() > 1
             && start.json.get("$defs").and_then(|d| d.get(&keys[1])).is_none()
@@ -263,7 +272,8 @@ impl<'j> Documents<'j> {
     }
 }
 
-/// A URI's end tells it from others, so it is shown whole unless it is absurdly long.
+/// Returns a URI for an error message. URIs usually differ at the end, so only an extremely long URI is
+/// truncated.
 fn shortened_uri(uri: &str) -> String {
     if uri.len() > URI_BYTES_MAX { shortened(uri) } else { uri.to_owned() }
 }

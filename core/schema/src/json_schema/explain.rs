@@ -1,4 +1,5 @@
-//! Walks from the roots of two schemas to the changes that break compatibility, and words each with its cure.
+//! Walks from the roots of two JSON schemas to the changes that break compatibility, and describes each change
+//! with a suggested fix.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -11,7 +12,8 @@ use crate::json::shortened;
 use crate::limits::{Exhausted, FINDINGS_MAX};
 use crate::{Direction, Finding};
 
-/// Why `reader` does not take all documents of `writer`.
+/// Runs the comparison, and returns the reasons why the reader's schema does not accept every document that the
+/// writer's schema allows.
 pub(super) fn findings(comparison: Comparison<'_>, direction: Direction) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(exhausted) = collect(comparison, direction, &mut findings) {
@@ -27,7 +29,7 @@ fn collect(
 ) -> Result<(), Exhausted> {
     let root = comparison.follow(comparison.root());
     let mut places = Places::default();
-    // A definition that is used in many places is reported once, at the shortest path.
+    // Search breadth-first, so that a definition with many uses is reported once, at its shortest path.
     let mut seen = BTreeSet::from([root]);
     let mut waiting = VecDeque::from([(root, Place::ROOT, None)]);
     let mut fits = true;
@@ -66,7 +68,8 @@ fn collect(
             }
         }
     }
-    // Which part of a combination is to blame is a guess. In a recursive schema, the guesses can lead in a circle.
+    // The choice of the incompatible part of a combination is heuristic. In a recursive schema, the choices can
+    // form a cycle and yield no finding.
     if !fits && findings.is_empty() {
         let problem = "an alternative of a recursive combination has changed and fits no other";
         findings.push(Finding::new("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "", problem).with_cure(KEEP));
@@ -76,20 +79,23 @@ fn collect(
 
 const KEEP: &str = "keep it as it was";
 
-/// What the sentences about one place are made of.
+/// Builds the problem and remedy texts for an incompatible change at one path in the document.
 struct Words {
     direction: Direction,
-    /// The place, such as "`stops[].city`" or "the document".
+    /// The description of the path, such as "`stops[].city`" or "the document", which is the subject of the
+    /// message.
     subject: String,
     is_item: bool,
-    /// What the writer's node takes, and what the reader's.
+    /// A description of the values that the writer's node accepts, such as "a string or null".
     written: String,
+    /// A description of the values that the reader's node accepts.
     read: String,
     has_combination: bool,
 }
 
 impl Words {
-    /// The problem and the cure. Both speak of the change that the user made, from the earlier schema to the new one.
+    /// Returns the problem and the remedy for `change`. Both are phrased as the user's change from the earlier
+    /// schema to the new one.
     fn of(&self, change: &Change<'_>) -> (String, String) {
         let subject = &self.subject;
         let (problem, cure) = match change {
@@ -205,7 +211,8 @@ impl Words {
     fn of_type(&self) -> (String, String) {
         let (earlier, new) = self.either((&self.written, &self.read), (&self.read, &self.written));
         let effect = match self.direction {
-            // `"type": ["a", "b"]` and a `oneOf` of the same types take the same values, and yet the rules refuse the change.
+            // `"type": ["a", "b"]` and a `oneOf` of the same types accept the same values, but the
+            // compatibility rules still reject the change.
             _ if self.has_combination => "which the rules of compatibility do not allow",
             Direction::Backward => "so old records may not fit",
             Direction::Forward => "which old readers may refuse",
@@ -236,7 +243,7 @@ impl Words {
         (problem, cure)
     }
 
-    /// A property or an item of a tuple that only one of the schemas lists.
+    /// Returns the problem and the remedy for a property or tuple item that only one of the two schemas lists.
     fn of_member(&self, change: &Change<'_>) -> (String, String) {
         let subject = &self.subject;
         let (whole, keyword) =

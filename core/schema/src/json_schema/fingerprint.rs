@@ -1,4 +1,4 @@
-//! Tells whether two JSON values are alike, whatever the order of their keys.
+//! Hashes and canonical texts for comparing JSON values regardless of the order of their keys.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -6,8 +6,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use super::decimal::Decimal;
 use crate::json::{Json, Value, write_string};
 
-/// Hashes of the values of documents that outlive it. It keeps those of objects and arrays, because a schema is asked
-/// for its own and for that of each schema inside of it.
+/// Computes hashes of JSON values that ignore key order. Caches the hashes of objects and arrays by address,
+/// because the loader needs the hash of a schema and of each nested schema. The documents must outlive the
+/// cache.
 #[derive(Debug, Default)]
 pub(super) struct Fingerprints {
     by_address: BTreeMap<*const Json, u64>,
@@ -37,14 +38,14 @@ impl Fingerprints {
         fingerprint
     }
 
-    /// The fingerprint that an object would have with only these of its keys.
+    /// Returns the fingerprint that the object `json` would have if it contained only `keywords`.
     pub(super) fn of_keywords(&mut self, json: &Json, keywords: &[&str]) -> u64 {
         let members = keywords.iter().filter_map(|key| Some(mix(key, self.of(json.get(key)?))));
         members.fold(0, u64::wrapping_add)
     }
 }
 
-/// The fingerprint of `{"type": name}`.
+/// Returns the fingerprint of `{"type": name}`.
 pub(super) fn of_type(name: &str) -> u64 {
     mix("type", mix(&Json::from(name).to_string(), 0))
 }
@@ -55,14 +56,15 @@ fn mix(text: &str, number: u64) -> u64 {
     hasher.finish()
 }
 
-/// The value with sorted keys.
+/// Returns the value as compact JSON with sorted keys. Numbers retain their source text.
 pub(super) fn as_written(json: &Json) -> String {
     let mut out = String::new();
     write_sorted(json, str::to_owned, &mut out);
     out
 }
 
-/// A text that is the same for all values that JSON Schema calls equal.
+/// Returns a canonical text that is identical for all values that JSON Schema considers equal, such as `1` and
+/// `1.0`.
 pub(super) fn as_meant(json: &Json) -> String {
     let mut out = String::new();
     write_sorted(json, |number| Decimal::new(number).canonical(), &mut out);

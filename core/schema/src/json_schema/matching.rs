@@ -1,10 +1,11 @@
-//! Pairs the parts of two combinations, so that no part is used twice and as many as possible have a partner.
+//! Maximum bipartite matching between the subschemas (parts) of a writer's and a reader's `allOf`, `anyOf` or
+//! `oneOf`.
 
 use std::collections::VecDeque;
 
 #[derive(Debug)]
 pub(super) struct Matching {
-    /// For each of the writer's parts, its partner among the reader's.
+    /// For each of the writer's subschemas, the index of the reader's subschema that it is matched with.
     pub(super) of_writer: Vec<Option<usize>>,
     pub(super) of_reader: Vec<Option<usize>>,
     pub(super) pairs: usize,
@@ -15,7 +16,7 @@ impl Matching {
         Matching { of_writer: vec![None; writers], of_reader: vec![None; readers], pairs: 0 }
     }
 
-    /// Whether each part of the smaller combination has a partner.
+    /// Whether every subschema on the side with fewer subschemas is matched.
     pub(super) fn is_complete(&self) -> bool {
         self.pairs == self.of_writer.len().min(self.of_reader.len())
     }
@@ -23,17 +24,18 @@ impl Matching {
     pub(super) fn pair(&mut self, writer: usize, reader: usize) {
         assert!(
             self.of_writer[writer].is_none() && self.of_reader[reader].is_none(),
-            "a part has one partner"
+            "both parts must be unmatched"
         );
         self.of_writer[writer] = Some(reader);
         self.of_reader[reader] = Some(writer);
         self.pairs += 1;
     }
 
-    /// Finds a partner for a writer's part without one, and moves other parts to other partners if that helps.
+    /// Searches for an augmenting path from the writer's unmatched subschema `start`, and rematches other
+    /// subschemas if that frees a partner for it.
     ///
-    /// It asks for all partners of a part at once. The answers are provisional, and one question at a time would
-    /// cost one round of the comparison for each.
+    /// `partners` returns all compatible reader subschemas of a writer subschema at once. Its results are
+    /// provisional, so querying one pair at a time would cost one round of the comparison per pair.
     pub(super) fn extend<E>(
         &mut self,
         start: usize,
@@ -59,11 +61,12 @@ impl Matching {
         Ok(())
     }
 
-    /// Walks back from a free part of the reader. Each part on the way takes the partner that it reached.
+    /// Walks an augmenting path backwards from the reader's unmatched subschema `free`, and matches each writer
+    /// subschema on the path with the reader subschema that it reached.
     fn shift(&mut self, free: usize, reached_from: &[Option<usize>]) {
         let mut next = Some(free);
         while let Some(reader) = next {
-            let writer = reached_from[reader].expect("the search passed this part");
+            let writer = reached_from[reader].expect("the search visited this part");
             self.of_reader[reader] = Some(writer);
             next = self.of_writer[writer].replace(reader);
         }

@@ -1,4 +1,5 @@
-//! JSON Schema, drafts 4 to 2020-12, with the verdicts of Confluent's registry.
+//! Parses, compares and validates against JSON Schema, drafts 4 to 2020-12. Compatibility verdicts match
+//! Confluent's registry.
 //!
 //! ```text
 //! text -> documents -> load -> model -> compare, rules -> explain     may one schema follow another?
@@ -41,7 +42,7 @@ pub struct JsonSchema {
 }
 
 impl JsonSchema {
-    /// Parses a schema. Each `$ref` must lead into the text itself or into one of the references.
+    /// Parses a schema. Each `$ref` must point into the schema itself or into one of `references`.
     pub fn parse(text: &str, references: &[Source<'_>]) -> Result<JsonSchema, Invalid> {
         let root = read(text)?;
         let mut others = Vec::new();
@@ -53,24 +54,25 @@ impl JsonSchema {
         Ok(JsonSchema { text: root.to_string(), model: Arc::new(model) })
     }
 
-    /// The text without spaces, with its keys in their order.
+    /// Returns the schema as compact JSON, with its keys in their original order.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The same schema with the keys of all objects sorted.
+    /// Returns the same schema with the keys of all objects sorted.
     pub fn normalized(&self) -> Result<JsonSchema, Invalid> {
         let mut root = read(&self.text)?;
         root.sort_keys();
         Ok(JsonSchema { text: root.to_string(), model: Arc::clone(&self.model) })
     }
 
-    /// The text on several lines.
+    /// Returns the schema's text pretty-printed on multiple lines.
     pub fn pretty(&self) -> String {
         read(&self.text).map_or_else(|_| self.text.clone(), |root| root.pretty())
     }
 
-    /// Why this schema does not take all documents of `writer`.
+    /// Returns the reasons why this schema does not accept every document that `writer` allows, under the
+    /// strict policy.
     pub fn compare(&self, writer: &JsonSchema, direction: Direction) -> Vec<Finding> {
         self.compare_under(Policy::Strict, writer, direction)
     }
@@ -97,12 +99,14 @@ impl JsonSchema {
         properties.into_iter().flat_map(json::Object::iter).map(|(name, _)| name.to_owned()).collect()
     }
 
-    /// The changes from `earlier` to this schema that the rules allow, but that spoil data.
+    /// Returns the changes from `earlier` to this schema that the compatibility rules allow but that can
+    /// corrupt data.
     pub fn warnings(&self, earlier: &JsonSchema) -> Vec<Finding> {
         warnings::warnings(&earlier.model, &self.model)
     }
 
-    /// The payload on one line. It is not checked against the schema: a record that breaks it is worth seeing.
+    /// Returns the payload as single-line JSON. Does not validate it against the schema, because users need to
+    /// see invalid records too.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         if payload.len() > RECORD_BYTES_MAX {
             return Err(Undecodable::new(format!("the record has more than {RECORD_BYTES_MAX} bytes")));
@@ -116,7 +120,8 @@ impl JsonSchema {
         }
     }
 
-    /// The document without spaces, if the schema takes it. `format` is not checked: validators disagree about it.
+    /// Validates a document against the schema and returns it as compact JSON. Does not check `format`, because
+    /// validators disagree about it.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
         if let Some(message) = message {
             let message = json::shortened(message);
@@ -133,7 +138,8 @@ impl JsonSchema {
     }
 }
 
-/// Reads a schema's text as Confluent does, which stops after the first value and reads fractions as `BigDecimal`.
+/// Parses a schema's JSON text like Confluent, which ignores text after the first value and reads fractions as
+/// `BigDecimal`.
 fn read(text: &str) -> Result<Json, Invalid> {
     let mut root = json::parse_with(text, Syntax { trailing_text: true, ..Syntax::default() })?;
     root.replace_numbers(&|number| {

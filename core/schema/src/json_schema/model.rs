@@ -1,17 +1,19 @@
-//! A JSON schema as a graph of nodes, each of which has one shape.
+//! The in-memory model of a JSON schema: a graph of nodes, each of which has exactly one shape, such as string,
+//! object or `oneOf`.
 //!
-//! Confluent's verdicts depend on how its loader divides a schema's keywords among such nodes, so the division here is the
-//! same: `{"type": "string", "enum": ["a"]}` is an `allOf` of an enum and a string.
+//! Confluent's compatibility verdicts depend on how its loader divides a schema's keywords among such nodes, so
+//! this model divides them in the same way: `{"type": "string", "enum": ["a"]}` is an `allOf` of an enum and a
+//! string.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::decimal::Decimal;
 use super::pattern::Pattern;
 
-/// The index of a node in its [`Model`].
+/// The index of a node in its [`SchemaGraph`].
 pub(super) type NodeId = usize;
 
-/// The nodes of a schema and of the parts of its references that it uses.
+/// The nodes of a JSON schema, including the parts of referenced schemas that it uses.
 #[derive(Debug)]
 pub(super) struct Model {
     pub(super) nodes: Vec<Node>,
@@ -23,7 +25,7 @@ impl Model {
         &self.nodes[id].shape
     }
 
-    /// What a `$ref` points at, which may be another `$ref`. Any other node is returned as it is.
+    /// Returns the target of a `$ref` node, which may be another `$ref`. Returns any other node unchanged.
     pub(super) fn follow_once(&self, id: NodeId) -> NodeId {
         match self.shape(id) {
             Shape::Reference(target) => *target,
@@ -31,13 +33,14 @@ impl Model {
         }
     }
 
-    /// The end of a chain of `$ref`s. For a chain without an end, this is still a `$ref`.
+    /// Returns the final target of a chain of `$ref`s. For a cyclic or overlong chain, the result is still a
+    /// `$ref`.
     pub(super) fn follow(&self, id: NodeId) -> NodeId {
         const CHAIN_MAX: usize = 32;
         (0..CHAIN_MAX).fold(id, |id, _| self.follow_once(id))
     }
 
-    /// What a node takes, for a message: "a string or null".
+    /// Describes the values that a node accepts for an error message, such as "a string or null".
     pub(super) fn describe(&self, id: NodeId) -> String {
         const PARTS_MAX: usize = 7;
         let shape = self.shape(id);
@@ -59,13 +62,14 @@ impl Model {
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) shape: Shape,
-    /// Equal for schemas that are written alike, whatever the order of their keys.
+    /// A hash of the node's JSON, which is equal for schemas that differ only in the order of their keys.
     pub(super) fingerprint: u64,
-    /// Whether it has a default that counts for verdicts.
+    /// Whether the node has a default that the compatibility rules take into account.
     pub(super) has_default: bool,
-    /// Kafka Connect marks it as bytes. Its converter once changed the JSON type of those, so such a change is allowed.
+    /// Whether Kafka Connect marks the node as bytes. Connect's converter once changed the JSON type of bytes,
+    /// so the compatibility rules allow that change.
     pub(super) is_connect_bytes: bool,
-    /// The keywords that verdicts pass over and warnings compare.
+    /// The node's keywords that the compatibility rules ignore and that the check for warnings compares.
     pub(super) notes: Vec<Note>,
     /// The schema of `unevaluatedProperties`.
     pub(super) unevaluated_properties: Option<NodeId>,
@@ -87,20 +91,21 @@ impl Node {
     }
 }
 
-/// A keyword with its value.
+/// A keyword that the compatibility rules ignore, with its value, so that a change can produce a warning.
 #[derive(Debug)]
 pub(super) struct Note {
     pub(super) keyword: &'static str,
-    /// The value for a message, unless it is an object or an array.
+    /// The keyword's value, formatted for a warning. `None` for an object or array.
     pub(super) shown: Option<String>,
     pub(super) fingerprint: u64,
 }
 
+/// The kind of constraint that a node expresses, with the keywords of that kind.
 #[derive(Debug)]
 pub(super) enum Shape {
-    /// `true`, or a schema without rules.
+    /// The schema `true`, or a schema without constraints, which accepts every value.
     Anything,
-    /// `false`
+    /// The schema `false`, which rejects every value.
     Nothing,
     Null,
     Boolean,
@@ -125,7 +130,8 @@ impl Shape {
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 
-    /// Whether it refuses values of other types. Keywords without `type`, such as a lone `maxLength`, do not.
+    /// Whether the node rejects values of other JSON types. Keywords without `type`, such as a lone
+    /// `maxLength`, do not.
     pub(super) fn demands_type(&self) -> bool {
         match self {
             Shape::Null | Shape::Boolean => true,
@@ -137,7 +143,7 @@ impl Shape {
         }
     }
 
-    /// Its kind in a sentence.
+    /// Returns a noun phrase for this kind of node, such as "a string", for error messages.
     pub(super) fn noun(&self) -> &'static str {
         match self {
             Shape::Anything => "any value",
@@ -163,7 +169,7 @@ impl Shape {
     }
 }
 
-/// The least and the most characters, items or properties.
+/// The inclusive bounds on the number of characters, items or properties.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counts {
     pub(super) min: Option<i64>,
@@ -185,16 +191,17 @@ pub(super) struct NumberRules {
     pub(super) maximum: Option<Decimal>,
     pub(super) exclusive_minimum: Option<Decimal>,
     pub(super) exclusive_maximum: Option<Decimal>,
-    /// Draft 4 has flags in the place of the exclusive limits.
+    /// Whether `minimum` is exclusive. Only draft 4 has this flag; later drafts use a separate exclusive limit.
     pub(super) excludes_minimum: bool,
     pub(super) excludes_maximum: bool,
     pub(super) multiple_of: Option<Decimal>,
 }
 
-/// What an object says of the properties, or an array of the items, that it does not list.
+/// How a schema treats the properties of an object, or the items of an array, that it does not list (such as
+/// `additionalProperties`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Others {
-    /// The keyword is missing.
+    /// The keyword is absent, so unlisted properties or items are allowed but do not count as evaluated.
     Unmentioned,
     Allowed,
     Refused,
@@ -219,11 +226,12 @@ pub(super) struct ArrayRules {
     pub(super) demands_type: bool,
     pub(super) count: Counts,
     pub(super) is_unique: bool,
-    /// The schema of all items. There is no tuple then.
+    /// The schema that applies to every item of the array. If set, `tuple` is empty.
     pub(super) every_item: Option<NodeId>,
     pub(super) tuple: Vec<NodeId>,
     pub(super) others: Others,
-    /// Before 2019-09, `additionalItems` refuses nothing without a tuple. It still counts for verdicts.
+    /// Whether validation enforces `additional`. Before 2019-09, `additionalItems` has no effect without a
+    /// tuple, but it still affects compatibility verdicts.
     pub(super) others_apply: bool,
     pub(super) contains: Option<(NodeId, Counts)>,
 }
@@ -237,28 +245,30 @@ pub(super) struct ObjectRules {
     pub(super) patterns: Vec<(Pattern, NodeId)>,
     pub(super) others: Others,
     pub(super) names: Option<NodeId>,
-    /// The properties that must be there if the key is.
+    /// Maps a property name to the other properties that are required when that property is present.
     pub(super) dependent_required: BTreeMap<String, BTreeSet<String>>,
-    /// The schema that the object must fit if the key is there.
+    /// Maps a property name to the schema that the object must satisfy when that property is present.
     pub(super) dependent_schemas: BTreeMap<String, NodeId>,
 }
 
 impl ObjectRules {
-    /// Whether a property that it does not list may hold any value.
+    /// Whether properties that the schema does not list may have any value.
     pub(super) fn is_open(&self) -> bool {
         self.patterns.is_empty() && self.others.is_open()
     }
 }
 
-/// The values of an `enum`, or the one of a `const`.
+/// The values of an `enum`, or the single value of a `const`.
 #[derive(Debug)]
 pub(super) struct Values {
-    /// As JSON with sorted keys. For Confluent's verdicts, `1` and `1.0` differ.
+    /// The values as JSON with sorted keys and unchanged numbers. Used for compatibility verdicts, in which
+    /// Confluent distinguishes `1` from `1.0`.
     pub(super) written: BTreeSet<String>,
-    /// With one spelling for each number. For a document, `1` and `1.0` are the same.
+    /// The values with numbers in canonical form. Used to validate documents, where `1` and `1.0` are equal.
     pub(super) meant: BTreeSet<String>,
 }
 
+/// The keyword of a combination: `allOf`, `anyOf` or `oneOf`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
     All,
@@ -266,15 +276,18 @@ pub(super) enum Rule {
     One,
 }
 
+/// An `allOf`, `anyOf` or `oneOf` with its subschemas.
 #[derive(Debug)]
 pub(super) struct Combined {
     pub(super) rule: Rule,
-    /// Nobody wrote the combination: it stands for a list of types, or for keywords of several shapes side by side.
+    /// Whether the loader synthesized the combination, from a list of types or from sibling keywords of
+    /// different shapes.
     pub(super) is_implied: bool,
-    /// What a document is checked against.
+    /// The subschemas against which a document is validated.
     pub(super) parts: Vec<NodeId>,
-    /// What verdicts count and match. Parts that are written alike are here once.
+    /// The subschemas that compatibility checks count and match. Subschemas with equal fingerprints appear only
+    /// once.
     pub(super) compared: Vec<NodeId>,
-    /// Whether `compared` had one part before equal ones were dropped.
+    /// Whether `compared_parts` had exactly one subschema before duplicates were removed.
     pub(super) is_single: bool,
 }

@@ -1,8 +1,9 @@
-//! The regular expressions of `pattern` and `patternProperties`.
+//! The regular expressions of the `pattern` and `patternProperties` keywords.
 //!
-//! Confluent reads them with Java's syntax, so [`Pattern::new`] takes that and translates it. Our engine runs in linear time
-//! and therefore lacks look-around and back-references. Look-aheads right after a leading `^`, as pydantic and zod write
-//! them, become expressions of their own. Other patterns of that kind are valid in a schema, but cannot be run.
+//! Confluent parses them with Java's syntax, so [`RegexPattern::new`] accepts that syntax and translates it for
+//! `regex_automata`. That engine runs in linear time and therefore lacks look-around and back-references.
+//! Look-aheads directly after a leading `^`, as pydantic and zod generate them, are compiled as separate
+//! expressions. Any other pattern with these features is valid in a schema, but cannot be evaluated.
 
 use std::fmt::Write;
 use std::iter::Peekable;
@@ -11,9 +12,10 @@ use std::sync::OnceLock;
 
 use regex_automata::meta::Regex;
 
-/// The most memory that one compiled pattern may take.
+/// The maximum memory that one compiled pattern may use.
 const COMPILED_BYTES_MAX: usize = 4 << 20;
-/// The longest pattern that is run. The engine expands every class before it looks at the limit above.
+/// The maximum length of a pattern that is compiled. Needed because the engine expands every character class
+/// before it checks `COMPILED_BYTES_MAX`.
 const WRITTEN_BYTES_MAX: usize = 8 << 10;
 
 #[derive(Debug)]
@@ -23,7 +25,7 @@ pub(super) struct Pattern {
     compiled: OnceLock<Option<Matcher>>,
 }
 
-/// Why Java would refuse a pattern.
+/// The reason why Java would reject a regular expression.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Malformed(pub(super) &'static str);
 
@@ -35,7 +37,7 @@ impl Pattern {
         Ok(Pattern { written: written.to_owned(), translated, compiled: OnceLock::new() })
     }
 
-    /// Nothing if it is too large, or needs what the engine lacks.
+    /// Compiles the pattern. Returns `None` if it is too large or uses a feature that the regex engine lacks.
     pub(super) fn compile(&self) -> Option<Matcher> {
         const LOOK_AHEADS_MAX: usize = 16;
         if self.written.len() > WRITTEN_BYTES_MAX {
@@ -47,7 +49,7 @@ impl Pattern {
             let end = find_outside_groups(&rest[3..], ')')? + 3;
             matcher.push(&format!("^(?:{})", &rest[3..end]), rest.starts_with("(?="))?;
             rest = &rest[end + 1..];
-            // In `^(?!a)b|c` the look-ahead does not hold for `c`.
+            // In `^(?!a)b|c`, the look-ahead does not apply to `c`.
             if find_outside_groups(rest, '|').is_some() || matcher.expressions.len() > LOOK_AHEADS_MAX {
                 return None;
             }
@@ -60,19 +62,22 @@ impl Pattern {
         Some(matcher)
     }
 
-    /// The steps that compiling it counts for, with what came of that.
+    /// Returns the work steps to charge for compiling this pattern. `matcher` is the result of the compilation,
+    /// or `None` if it failed.
     pub(super) fn steps_to_compile(&self, matcher: Option<&Matcher>) -> usize {
         128 * self.written.len().min(WRITTEN_BYTES_MAX)
             + matcher.map_or(COMPILED_BYTES_MAX, Matcher::bytes) / 16
     }
 
-    /// Compiles it once and keeps it, for the many documents that are checked against one schema.
+    /// Returns the compiled pattern, which is cached because many documents are validated against one schema.
+    /// Returns `None` if the pattern is unsupported.
     pub(super) fn matcher(&self) -> Option<&Matcher> {
         self.compiled.get_or_init(|| self.compile()).as_ref()
     }
 }
 
-/// Looks in a translated pattern, in which the parentheses and bars of classes and literals are written in hexadecimal.
+/// Returns the byte index of the first `target` outside any group in a translated pattern. The translation
+/// hex-escapes literal parentheses and bars, so they cannot interfere.
 fn find_outside_groups(translated: &str, wanted: char) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in translated.char_indices() {
@@ -88,7 +93,8 @@ fn find_outside_groups(translated: &str, wanted: char) -> Option<usize> {
 
 #[derive(Debug)]
 pub(super) struct Matcher {
-    /// Each with whether it must match or must not.
+    /// The compiled expressions, each with `true` if it must match, or `false` if it must not (a negative
+    /// look-ahead).
     expressions: Vec<(Regex, bool)>,
 }
 
@@ -100,12 +106,13 @@ impl Matcher {
         Some(())
     }
 
-    /// Its size, with which the work of compiling it and of matching one character grows.
+    /// Returns the size of the compiled expressions in bytes. The cost of compiling, and of matching each
+    /// character, grows with this size.
     fn bytes(&self) -> usize {
         self.expressions.iter().map(|(regex, _)| regex.memory_usage()).sum()
     }
 
-    /// The steps that a match against this text takes at worst.
+    /// Returns the worst-case number of work steps for matching `text`.
     pub(super) fn steps(&self, text: &str) -> usize {
         1 + text.len().saturating_mul(1 + self.bytes() / 512)
     }
@@ -115,16 +122,18 @@ impl Matcher {
     }
 }
 
+/// Translates a regular expression from Java's syntax to the syntax of `regex_automata`.
 struct Translation<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
-    /// Java ignores the case of ASCII letters only. Our engine would visit every character of every class, which takes long.
+    /// Whether the `i` flag is in effect. The translator folds case itself: Java folds only ASCII letters,
+    /// whereas the regex engine would slowly visit every character of every class.
     ignores_case: bool,
 }
 
 impl Translation<'_> {
     fn run(mut self) -> Result<String, Malformed> {
-        // For each open group, whether case is ignored after it.
+        // For each open group, the value of `ignores_case` to restore when the group closes.
         let mut groups = Vec::new();
         let mut can_repeat = false;
         while let Some(c) = self.rest.next() {
@@ -148,7 +157,7 @@ impl Translation<'_> {
                 '*' | '+' | '?' if !can_repeat => return Err(Malformed("a `*`, `+` or `?` repeats nothing")),
                 '*' | '+' | '?' | '{' => self.repetition(c)?,
                 '^' | '$' | '.' | '|' => self.out.push(c),
-                // The flag `x` gives these a meaning.
+                // Leave these characters unescaped, because they are significant under the `x` flag.
                 ' ' | '\n' | '#' => self.out.push(c),
                 _ => self.either_case(c),
             }
@@ -157,7 +166,8 @@ impl Translation<'_> {
         if groups.is_empty() { Ok(self.out) } else { Err(Malformed("a `(` is not closed")) }
     }
 
-    /// Follows a `(`. Returns whether a group has begun, which is not so for flags such as `(?i)`.
+    /// Translates the text after a `(`. Returns `true` if it opens a group, and `false` for inline flags such
+    /// as `(?i)`.
     fn group(&mut self) -> bool {
         if self.rest.next_if_eq(&'?').is_none() {
             self.out.push('(');
@@ -195,12 +205,14 @@ impl Translation<'_> {
             self.out.push_str(&counts);
             self.out.push('}');
         }
-        // Whether it is lazy does not decide whether there is a match. A possessive one is taken as greedy.
+        // Drop a lazy or possessive modifier. Laziness does not affect whether a match exists, and a possessive
+        // quantifier is treated as greedy.
         self.rest.next_if(|c| matches!(c, '?' | '+'));
         Ok(())
     }
 
-    /// Follows a `[`. Java lets classes nest and intersect, and so does our engine.
+    /// Translates a character class after its `[`. Both Java and the regex engine support nested classes and
+    /// intersections.
     fn class(&mut self) -> Result<(), Malformed> {
         let mut depth = 0;
         let mut next = Some('[');
@@ -228,7 +240,7 @@ impl Translation<'_> {
         }
     }
 
-    /// A character of a class, a range of them, or a named class.
+    /// Translates one member of a character class: a character, a range or a named class.
     fn members(&mut self, start: char) -> Result<(), Malformed> {
         let Some(first) = self.character(start)? else { return Ok(()) };
         let mut last = first;
@@ -254,7 +266,8 @@ impl Translation<'_> {
         if first == '\\' { self.escape() } else { Ok(Some(first)) }
     }
 
-    /// Follows a backslash. Returns the character if the escape stands for one, and else writes its translation.
+    /// Parses the escape after a backslash. Returns the character if the escape denotes one; otherwise writes
+    /// the escape's translation and returns `None`.
     fn escape(&mut self) -> Result<Option<char>, Malformed> {
         let letter = self.rest.next().ok_or(Malformed("it ends with a backslash"))?;
         let character = match letter {
@@ -279,7 +292,8 @@ impl Translation<'_> {
         Ok(Some(character))
     }
 
-    /// Java's classes know only ASCII, and those of our engine all of Unicode.
+    /// Translates an escape such as `\d` or `\b`. Java's predefined classes cover only ASCII while the regex
+    /// engine's cover all of Unicode, so they are spelled out.
     fn named_escape(&mut self, letter: char) -> Result<(), Malformed> {
         let translated = match letter {
             'd' => "[0-9]",
@@ -306,7 +320,8 @@ impl Translation<'_> {
                 }
                 ""
             }
-            // Back-references and others that the engine lacks. It will refuse this one.
+            // Back-references and other unsupported escapes. Emit `\1`, which the engine rejects at
+            // compilation.
             '1'..='9' | 'k' | 'G' | 'R' | 'X' => r"\1",
             _ => return Err(Malformed("a backslash stands before a letter that has no meaning there")),
         };
@@ -338,7 +353,8 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// A character by its number. Half of a surrogate pair, which no text of ours holds, becomes the nearest character.
+    /// Parses the digits of a numeric escape into a character. A surrogate, which no Rust string can contain,
+    /// becomes U+D7FF.
     fn code(&mut self, radix: u32, digits_min: usize, digits_max: usize) -> Result<char, Malformed> {
         let digits: String =
             std::iter::from_fn(|| self.rest.next_if(|c| c.is_digit(radix))).take(digits_max).collect();
@@ -363,7 +379,7 @@ impl Translation<'_> {
     }
 
     fn literal(&mut self, c: char) {
-        write!(self.out, "\\x{{{:x}}}", u32::from(c)).expect("a string takes any text");
+        write!(self.out, "\\x{{{:x}}}", u32::from(c)).expect("writing to a String cannot fail");
     }
 }
 

@@ -1,25 +1,27 @@
-//! Names a place in a document for a message, such as `stops[].city`.
+//! Builds and formats paths into a JSON document, such as `stops[].city`, for error messages.
 
 use crate::json::shortened;
 
-/// One step from a value to a value inside of it.
+/// One step of a path, from a JSON value to a value nested in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step<'a> {
-    /// Another rule for the same value.
+    /// No movement: another schema applies to the same value, so the path is unchanged.
     Stay,
     Property(&'a str),
-    /// The properties that an object does not list.
+    /// Any property that the object's schema does not list.
     OtherProperties,
     Item(usize),
     EveryItem,
 }
 
-/// The places that a walk has reached. Each knows only its last step, so long paths cost nothing until one is printed.
+/// The paths that a schema traversal has reached. Each entry stores only its parent and its last step, so a
+/// long path is cheap until it is formatted.
 #[derive(Debug, Default)]
 pub(super) struct Places<'a> {
     steps: Vec<(Place, Step<'a>)>,
 }
 
+/// Identifies a path in a `PathArena` by its index. `None` means the document's root.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place(Option<usize>);
 
@@ -47,7 +49,8 @@ impl<'a> Places<'a> {
     }
 }
 
-/// Empty for the document itself. Of a long path it gives the end.
+/// Formats a path like `stops[].city`. The document's root is the empty string, and a long path is truncated at
+/// the start.
 pub(super) fn path(steps: &[Step]) -> String {
     const STEPS_MAX: usize = 24;
     let skipped = steps.len().saturating_sub(STEPS_MAX);
@@ -65,12 +68,12 @@ pub(super) fn path(steps: &[Step]) -> String {
     path
 }
 
-/// The place as the subject or object of a sentence.
+/// Returns the path in backticks, or "the document" for the empty path, for use in an error message.
 pub(super) fn name(path: &str) -> String {
     if path.is_empty() { "the document".to_owned() } else { format!("`{path}`") }
 }
 
-/// The first few of some values, with commas.
+/// Formats the first few values as a comma-separated list, followed by "and more" if any remain.
 pub(super) fn list(values: &mut dyn Iterator<Item = &String>) -> String {
     const SHOWN_MAX: usize = 8;
     let shown: Vec<String> = values.take(SHOWN_MAX).map(|value| shortened(value)).collect();

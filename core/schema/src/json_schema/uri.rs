@@ -1,11 +1,11 @@
-//! The little of RFC 3986 that `$id` and `$ref` need. A URI is only a name here, and nothing is fetched.
+//! The subset of RFC 3986 that `$id` and `$ref` need. URIs serve only as identifiers and are never fetched.
 
-/// The URI without its fragment, and the fragment without its `#`.
+/// Splits a URI into the part before the `#` and the fragment after it.
 pub(super) fn split_fragment(uri: &str) -> (&str, &str) {
     uri.split_once('#').unwrap_or((uri, ""))
 }
 
-/// Resolves a reference against a base. Neither has a fragment. The base may be relative or empty, too.
+/// Resolves a URI reference against a base URI. Neither may have a fragment. The base may be relative or empty.
 pub(super) fn resolve(base: &str, reference: &str) -> String {
     if reference.is_empty() {
         return base.to_owned();
@@ -28,7 +28,7 @@ pub(super) fn resolve(base: &str, reference: &str) -> String {
     format!("{origin}{}", without_dots(&format!("{folder}{reference}")))
 }
 
-/// The scheme with its colon, or nothing.
+/// Returns the URI's scheme including the colon, or an empty string if it has none.
 fn scheme(uri: &str) -> &str {
     match uri.find([':', '/', '?']) {
         Some(end) if end > 0 && uri[end..].starts_with(':') => &uri[..=end],
@@ -36,7 +36,7 @@ fn scheme(uri: &str) -> &str {
     }
 }
 
-/// The scheme with the host, and the path without the query.
+/// Splits a URI into its origin (scheme and host) and its path, and drops the query.
 fn split_origin(uri: &str) -> (&str, &str) {
     let uri = uri.split_once('?').map_or(uri, |(before, _)| before);
     let mut end = scheme(uri).len();
@@ -60,7 +60,7 @@ fn without_dots(path: &str) -> String {
     kept.join("/")
 }
 
-/// The key that one segment of a JSON pointer in a fragment stands for (RFC 6901).
+/// Decodes one segment of a JSON pointer in a URI fragment into an object key (RFC 6901).
 pub(super) fn unescape(segment: &str) -> String {
     let mut bytes = Vec::with_capacity(segment.len());
     let mut at = 0;

@@ -1,4 +1,4 @@
-//! Checks a document against a schema, by the rules of JSON Schema. It stops at the first fault.
+//! Validates a JSON document against a schema by the rules of JSON Schema, and stops at the first error.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use crate::Unencodable;
 use crate::json::{Json, Object, Value, shortened};
 use crate::limits::{Budget, Exhausted, STEPS_MAX};
 
-/// The steps that each byte of a document adds to the budget.
+/// The work steps that each byte of the document adds to the validation budget.
 const STEPS_PER_BYTE: u64 = 16;
 
 pub(super) fn validate(model: &Model, document: &Json, bytes: usize) -> Result<(), Unencodable> {
@@ -32,7 +32,7 @@ pub(super) fn validate(model: &Model, document: &Json, bytes: usize) -> Result<(
 
 #[derive(Debug)]
 struct Fault<'a> {
-    /// The way to the value, from the inside out.
+    /// The path to the invalid value, innermost step first.
     steps: Vec<Step<'a>>,
     message: String,
     kind: FaultKind,
@@ -41,17 +41,21 @@ struct Fault<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum FaultKind {
     Type,
-    /// A value is not in its enum. In a property, this often means that another alternative was meant.
+    /// The value is not allowed by an `enum` or `const`. In a property, this often means that the document was
+    /// meant for another alternative.
     Value,
     Other,
-    /// Nobody knows whether the value fits. No `not` or `anyOf` may turn that into a yes.
+    /// The validator cannot decide whether the value is valid, because the budget is exhausted or a pattern is
+    /// unsupported. An enclosing `not` or `anyOf` must not turn this error into success.
     Unknown,
 }
 
-/// Boxed, because a debug build has many of these in each frame of the recursion.
+/// The result of a validation step. The error is boxed, because a debug build has many of these results in each
+/// frame of the recursion.
 type Checked<'a, T = ()> = Result<T, Box<Fault<'a>>>;
 
-/// The indexes of the members or items of a value that some keyword has looked at. `unevaluated*` holds for the rest.
+/// The indexes of the object members or array items that some keyword has evaluated. The `unevaluated*`
+/// keywords apply to the rest.
 type Evaluated = Vec<usize>;
 
 fn fault<'a>(kind: FaultKind, message: String) -> Box<Fault<'a>> {
@@ -76,7 +80,8 @@ impl From<Exhausted> for Box<Fault<'_>> {
 struct Validator<'a> {
     model: &'a Model,
     budget: Budget,
-    /// Compiling is paid for in each document, so that a result does not depend on earlier documents.
+    /// The patterns whose compilation has been charged to this document's budget. Each document pays even for a
+    /// cached pattern, so that the result does not depend on earlier documents.
     paid_patterns: BTreeSet<*const Pattern>,
 }
 
@@ -88,9 +93,11 @@ impl<'a> Validator<'a> {
         checked
     }
 
-    /// The outer error ends the whole check. The inner one only says that the value does not fit this schema.
+    /// Validates `json` against a subschema that is allowed to fail. The outer error aborts the entire
+    /// validation; the inner error means only that the value does not match this subschema.
     fn attempt(&mut self, id: NodeId, json: &'a Json) -> Checked<'a, Checked<'a, Evaluated>> {
-        /// Wording a fault takes as long as many checks.
+        /// The work steps charged for a failed subschema, because formatting an error costs as much as several
+        /// checks.
         const STEPS_PER_FAULT: usize = 4;
         match self.check(id, json) {
             Err(fault) if fault.kind == FaultKind::Unknown => Err(fault),
@@ -177,7 +184,8 @@ impl<'a> Validator<'a> {
         if self.paid_patterns.insert(pattern) {
             self.budget.spend(pattern.steps_to_compile(Some(matcher)) / 4)?;
         }
-        // Few matches are of the worst kind, and a long text must pass. Only the writer waits for this check.
+        // Charge only a fraction of the worst case: few matches reach it, and long strings must pass. Only the
+        // record's producer waits for this validation.
         self.budget.spend(1 + matcher.steps(text) / 16)?;
         Ok(matcher.is_found_in(text))
     }
@@ -198,7 +206,8 @@ impl<'a> Validator<'a> {
         Ok(evaluated)
     }
 
-    /// Checks the same value against one more schema.
+    /// Validates the same value against one more schema, and adds the members that the schema evaluated to
+    /// `evaluated`.
     fn also(&mut self, id: NodeId, json: &'a Json, evaluated: &mut Evaluated) -> Checked<'a> {
         let more = self.check(id, json)?;
         self.budget.spend(more.len() / 8)?;
@@ -230,7 +239,8 @@ impl<'a> Validator<'a> {
         }
     }
 
-    /// No alternative fits. The one that got furthest is probably the one that the user meant.
+    /// Selects the error to report when no alternative matches. The alternative that failed deepest in the
+    /// value is probably the intended one.
     fn closest(&self, id: NodeId, json: &Json, mut misses: Vec<Fault<'a>>) -> Box<Fault<'a>> {
         const AMONG_OTHERS: &str = " (in the closest of several alternatives)";
         misses.retain(|miss| miss.kind != FaultKind::Type || !miss.steps.is_empty());
@@ -289,7 +299,8 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    /// Checks a property or an item, and returns whether the schema speaks of it.
+    /// Validates a property or item against `rule`. Returns whether the schema evaluated the member, which is
+    /// `false` only if the rule is unspecified.
     fn member(&mut self, rule: Others, step: Step<'a>, json: &'a Json) -> Checked<'a, bool> {
         let checked = match rule {
             Others::Unmentioned => return Ok(false),
@@ -355,7 +366,8 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    /// The name is no value of the document, so it gets a validator with a shorter life.
+    /// Validates a property's name against the `propertyNames` schema. The name is a temporary JSON value
+    /// outside the document, so it needs a validator with a shorter lifetime.
     fn property_name(&mut self, id: NodeId, name: &'a str) -> Checked<'a> {
         let json = Json::from(name);
         let mut validator = Validator {

@@ -1,4 +1,4 @@
-//! Changes that Confluent's rules allow, and that can spoil data all the same.
+//! Finds the JSON Schema changes that Confluent's compatibility rules allow but that can still corrupt data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,14 +10,15 @@ use crate::json::shortened;
 use crate::limits::{Budget, Exhausted, FINDINGS_MAX};
 use crate::{Direction, Finding};
 
-/// What a keyword that no rule looks at does to a value.
+/// The role of a keyword that the compatibility rules ignore. Determines which warning a change of the keyword
+/// produces.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Effect {
-    /// It says how to read the value.
+    /// The keyword determines how to interpret the value, as `format` does.
     Meaning,
-    /// It stands in for a missing value.
+    /// The keyword supplies a substitute for a missing value.
     Default,
-    /// It refuses values.
+    /// The keyword is a constraint that rejects some values.
     Condition,
 }
 
@@ -64,7 +65,7 @@ pub(super) fn warnings(earlier: &Model, new: &Model) -> Vec<Finding> {
     findings
 }
 
-/// The breaking changes that the rules miss because they stop at the second `$ref` of a chain.
+/// Returns the breaking changes that Confluent's rules miss because they stop at the second `$ref` of a chain.
 fn behind_chains(earlier: &Model, new: &Model) -> Vec<Finding> {
     let is_reference = |id| matches!(new.shape(id), Shape::Reference(_));
     let has_chain = (0..new.nodes.len()).any(|id| is_reference(id) && is_reference(new.follow_once(id)));
@@ -77,7 +78,8 @@ fn behind_chains(earlier: &Model, new: &Model) -> Vec<Finding> {
     explain::findings(Comparison::new(earlier, new, Chains::ToTheEnd), Direction::Backward)
 }
 
-/// Visits the nodes that describe the same place in both schemas.
+/// Visits the pairs of nodes that describe the same document path in the earlier and the new schema, and
+/// collects the warnings.
 struct Walk<'a> {
     earlier: &'a Model,
     new: &'a Model,
@@ -157,7 +159,8 @@ impl<'a> Walk<'a> {
         for &(keyword, effect) in NOTED_KEYWORDS {
             let Some(now) = find(new, keyword).map(|at| &new.notes[at]) else { continue };
             let before = find(earlier, keyword).map(|at| &earlier.notes[at]);
-            // A schema that has moved into a `$ref` or a combination has its keywords one level down.
+            // If the earlier node is a `$ref` or a combination, it may have the keyword one level down, so the
+            // keyword does not count as new.
             let has_moved = matches!(earlier.shape, Shape::Reference(_) | Shape::Combined(_))
                 && !earlier.shape.is_same_kind(&new.shape);
             let change = match before {
@@ -193,7 +196,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Pairs the parts that are written alike, and then the rest by their kind if that leaves no doubt.
+    /// Pairs the subschemas of two combinations and queues the pairs: first those with equal fingerprints, then
+    /// the rest by kind where the match is unambiguous.
     fn parts(&mut self, earlier: &[NodeId], new: &[NodeId], place: Place) -> Result<(), Exhausted> {
         self.budget.spend(4 * (earlier.len() + new.len()))?;
         let mut twins: BTreeMap<u64, NodeId> =

@@ -1,22 +1,25 @@
-//! Decimals: between their text and the big-endian two's complement of their digits.
+//! Converts Avro decimals between text and their binary form, the big-endian two's complement of the unscaled
+//! value.
 
 use std::fmt;
 
-/// The conversion takes quadratic time. PostgreSQL declares columns of up to 1,000 digits.
+/// The maximum number of digits in a decimal. The conversion takes quadratic time, and PostgreSQL declares
+/// columns of up to 1,000 digits.
 const DIGITS_MAX: usize = 1_024;
-/// The bytes that so many digits need.
+/// The maximum size of an encoded decimal: the number of bytes that `DIGITS_MAX` digits need.
 pub(super) const BYTES_MAX: usize = 426;
 
-/// The number `digits` times ten to the power of `-scale`.
+/// A decimal number with the value `digits` times ten to the power of `-scale`.
 pub(super) struct Decimal {
     negative: bool,
-    /// Without leading zeros, so zero has none.
+    /// The decimal digits of the unscaled value, without leading zeros. Empty for zero.
     digits: String,
     pub scale: i64,
 }
 
 impl Decimal {
-    /// `None` if it has more than [`BYTES_MAX`] bytes.
+    /// Decodes a big-endian two's complement unscaled value. Returns `None` if it is longer than [`BYTES_MAX`]
+    /// bytes.
     pub(super) fn from_bytes(bytes: &[u8], scale: i64) -> Option<Decimal> {
         if bytes.len() > BYTES_MAX {
             return None;
@@ -26,7 +29,7 @@ impl Decimal {
         if negative {
             negate(&mut magnitude);
         }
-        // Each group holds nine digits, and the lowest comes first.
+        // Each group contains nine decimal digits, least significant group first.
         let mut groups: Vec<u64> = Vec::new();
         for byte in magnitude {
             let mut carry = u64::from(byte);
@@ -43,7 +46,7 @@ impl Decimal {
         Some(Decimal { negative, digits: digits.trim_start_matches('0').to_owned(), scale })
     }
 
-    /// Reads `-12.30` or `1.5e3`.
+    /// Parses a decimal such as `-12.30` or `1.5e3`.
     pub(super) fn parse(text: &str) -> Option<Decimal> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let exponent = i64::from(exponent.parse::<i32>().ok()?);
@@ -58,7 +61,8 @@ impl Decimal {
         Some(Decimal { negative, digits, scale: fraction.len() as i64 - exponent })
     }
 
-    /// The same number with another scale. `None` if that needs rounding, or more than `precision` digits.
+    /// Returns the same number with another scale. Returns `None` if that requires rounding or more than
+    /// `precision` digits.
     pub(super) fn rescaled(mut self, precision: u32, scale: u32) -> Option<Decimal> {
         let scale = i64::from(scale);
         if !self.digits.is_empty() {
@@ -72,7 +76,8 @@ impl Decimal {
         Some(Decimal { scale, ..self })
     }
 
-    /// The fewest bytes that hold it, but at least `size`.
+    /// Encodes the unscaled value as big-endian two's complement in as few bytes as possible, sign-extended to
+    /// at least `size` bytes.
     pub(super) fn to_bytes(&self, size: usize) -> Vec<u8> {
         let mut bytes = vec![0u8; size.max(self.digits.len() / 2 + 2)];
         for digit in self.digits.bytes() {
@@ -82,7 +87,7 @@ impl Decimal {
                 *byte = carry as u8;
                 carry >>= 8;
             }
-            assert_eq!(carry, 0, "a byte holds two digits");
+            assert_eq!(carry, 0, "the buffer has at least one byte per two digits");
         }
         if self.negative {
             negate(&mut bytes);

@@ -1,4 +1,4 @@
-//! Turns a binary record into JSON, in one pass and without a tree of values.
+//! Decodes a binary Avro record into JSON in a single pass, without building a tree of values.
 
 use super::wire::{Malformed, Reader, write_bytes};
 use super::{Dialect, is_bare, scalar, union};
@@ -9,9 +9,11 @@ use crate::avro::path::Path;
 use crate::json::write_string;
 use crate::limits::{AVRO_VALUE_DEPTH_MAX, Budget, Exhausted, RECORD_BYTES_MAX};
 
-/// Nulls and empty records take no bytes, so a tiny record can stand for any amount of JSON. Only so much is printed.
+/// The base limit on a record's JSON output, to which an allowance per payload byte is added. Nulls and empty
+/// records occupy no bytes, so without a limit a tiny record could expand to any amount of JSON.
 const JSON_BYTES_FREE: usize = 1 << 20;
-/// One byte, such as a null in a union, can bring a long field name with it.
+/// The JSON output allowed per payload byte. A single byte, such as a null in a union, can produce a long field
+/// name.
 const JSON_BYTES_PER_BYTE: usize = 256;
 
 pub(in crate::avro) fn decode(
@@ -51,9 +53,10 @@ struct Decoder<'a> {
     dialect: Dialect,
     reader: Reader<'a>,
     out: String,
-    /// Every value prints something, so this bounds the time as well.
+    /// The maximum size of the JSON output. Every value produces some output, so this limit also bounds the
+    /// decoding time.
     bytes_max: usize,
-    /// Counts the nesting of the JSON, and the work of telling branches apart.
+    /// Limits the nesting depth of the JSON and the work of deciding whether union values need a branch tag.
     budget: Budget,
 }
 
@@ -141,7 +144,7 @@ impl Decoder<'_> {
             Dialect::Readable => union::needs_tag(types, branches, branch, self.reader, &mut self.budget)
                 .map_err(exhausted(path))?
                 .then(|| union::tag_of(types, branches, branch)),
-            // Confluent prints a value by its own type, so a union at the top leaves no trace.
+            // Confluent prints a value according to its own type, so a top-level union has no branch tag.
             Dialect::Standard if matches!(path, Path::Root) || types[branch].is(Primitive::Null) => None,
             Dialect::Standard => Some(types[branch].full_name().into()),
         };

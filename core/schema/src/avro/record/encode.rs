@@ -1,4 +1,4 @@
-//! Turns JSON into a binary record.
+//! Encodes JSON as a binary Avro record.
 
 use super::wire::{Reader, write_bytes, write_count};
 use super::{Dialect, is_bare, scalar, union};
@@ -10,10 +10,12 @@ use crate::avro::path::Path;
 use crate::json::{self, Json, Object, Value, shortened};
 use crate::limits::{AVRO_VALUE_DEPTH_MAX, Budget, Exhausted, RECORD_BYTES_MAX, STEPS_MAX};
 
-/// Building an error costs about so many steps, and unions can cause many that nobody sees.
+/// The work steps charged for each union branch that fails to encode. Building an error costs roughly this
+/// much, and unions can produce many errors that are discarded.
 const STEPS_PER_FAILED_BRANCH: usize = 50;
 
-/// `branch` names the type to write: the schema's own, or a branch if the schema is a union.
+/// Encodes the JSON `text` as a binary record of type `root`. `branch` optionally names the type to write: the
+/// root type itself, or a branch if the root is a union.
 pub(in crate::avro) fn encode(
     types: &Types,
     root: TypeId,
@@ -56,9 +58,11 @@ struct Encoder<'a> {
     dialect: Dialect,
     out: Vec<u8>,
     budget: Budget,
-    /// Whether the JSON is a default from the schema. A default gives the stored value, whatever the logical type.
+    /// Whether the JSON being encoded is a field default from the schema. A default specifies the underlying
+    /// value, regardless of the logical type.
     in_default: bool,
-    /// Whether a limit was reached. No other branch of a union is tried after that.
+    /// Whether the size limit or the work budget was exceeded. Once set, the encoder tries no further union
+    /// branches.
     gave_up: bool,
 }
 
@@ -97,7 +101,7 @@ impl Encoder<'_> {
             }
             _ => {}
         }
-        // An empty block ends an array or map.
+        // An empty block terminates an array or map.
         write_count(&mut self.out, 0);
         Ok(())
     }
@@ -139,7 +143,8 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// A field that the JSON leaves out gets its default, or else null if it may be null.
+    /// Encodes a field that the JSON omits: as its default, or else as null if the field is nullable. Fails
+    /// otherwise.
     fn absent(&mut self, field: &Field, path: &Path<'_>) -> Result<(), Unencodable> {
         if let Some(default) = &field.default {
             let was_in_default = std::mem::replace(&mut self.in_default, true);
@@ -155,7 +160,8 @@ impl Encoder<'_> {
         Err(missing("it has no default", path))
     }
 
-    /// Tries the branches that suit the value. If all fail, the error is that of the best.
+    /// Encodes a union value by trying the candidate branches, best match first. If all fail, returns the error
+    /// of the best match.
     fn union(
         &mut self,
         id: TypeId,
@@ -186,12 +192,13 @@ impl Encoder<'_> {
         json: &'j Json,
     ) -> Result<Vec<(usize, &'j Json)>, Exhausted> {
         if self.in_default {
-            // A default belongs to the first branch that takes it.
+            // A default belongs to the first branch that accepts it.
             self.budget.spend(branches.len())?;
             return Ok((0..branches.len()).map(|index| (index, json)).collect());
         }
         let mut candidates = union::candidates(self.types, branches, json, &mut self.budget)?;
-        // Here `{"Name": value}` names a branch, even if a record of the union has just that field.
+        // In the standard dialect, `{"Name": value}` selects a branch, even if the union has a record with only
+        // that field.
         if self.dialect == Dialect::Standard
             && let Some(tagged) = candidates.iter().position(|(_, inner)| !std::ptr::eq(*inner, json))
         {

@@ -1,6 +1,6 @@
-//! Avro's binary records to JSON and back.
+//! Converts binary Avro records to and from JSON.
 //!
-//! | type | JSON | `encode` also takes |
+//! | type | JSON | `encode` also accepts |
 //! | --- | --- | --- |
 //! | union | the plain value, or `{"Branch": value}` where it would be misread as another branch | `{"Branch": value}` |
 //! | bytes, fixed | a string with one character for each byte, as in Avro's JSON | |
@@ -9,11 +9,13 @@
 //! | date, time, timestamp | ISO 8601, or the stored number if it is out of range | the stored number |
 //! | uuid, duration | their usual strings | |
 //!
-//! That is [`Dialect::Readable`]. Programs for Confluent's REST Proxy speak [`Dialect::Standard`].
+//! The table describes [`JsonDialect::Readable`]. Clients of Confluent's REST Proxy use
+//! [`JsonDialect::Standard`].
 //!
-//! The broker decodes records of any producer, so the crate `apache-avro` is not used. Its version 0.23 builds a tree of
-//! values, which takes 460 MB for a record of 22 bytes that holds arrays of nulls. It refuses records that nest more than
-//! 32 levels deep unless a setting of the whole process is changed, and its debug build alone takes 44 CPU seconds.
+//! The broker decodes records from untrusted producers, so it does not use the `apache-avro` crate. Version
+//! 0.23 of that crate builds a tree of values, which needs 460 MB for a 22-byte record that contains arrays of
+//! nulls. It also rejects records nested more than 32 levels deep unless a process-wide setting is changed, and
+//! its debug build alone takes 44 CPU seconds.
 
 mod decimal;
 mod decode;
@@ -28,17 +30,19 @@ pub(super) use encode::encode;
 
 use super::model::{Primitive, Shape, Type};
 
-/// A way to write Avro's values in JSON.
+/// Selects how Avro values are represented in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// See the [module](self).
+    /// The human-readable representation, with mostly untagged unions and formatted logical types. See the
+    /// [module](self) for details.
     Readable,
-    /// The JSON encoding of Avro's specification: a union names its branch, and a logical type shows its stored value.
-    /// `encode` also takes the readable forms that cannot be mistaken for these.
+    /// The JSON encoding of the Avro specification: a union value names its branch, and a logical type appears
+    /// as its underlying value. `encode` also accepts the readable forms where they are unambiguous.
     Standard,
 }
 
-/// Confluent's serializers write no length if the whole schema is `bytes`.
+/// Whether the entire schema is the primitive `bytes`, in which case Confluent's serializers write the payload
+/// without a length prefix.
 const fn is_bare(root: &Type) -> bool {
     matches!(root.shape, Shape::Primitive(Primitive::Bytes))
 }

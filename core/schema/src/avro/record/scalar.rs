@@ -1,4 +1,4 @@
-//! The values that hold no other values: primitives, enums and fixed types, with their logical types.
+//! Decodes and encodes Avro's scalar values: primitives, enums and fixed types, including their logical types.
 
 use super::decimal::{self, Decimal};
 use super::time;
@@ -9,7 +9,7 @@ use crate::avro::model::{Primitive, Shape, Type};
 use crate::json::{Json, Value, java_double, write_string};
 use crate::{format_guid, parse_guid};
 
-/// Reads an int, long, float, double, string, bytes or fixed value, and appends it as JSON.
+/// Reads an int, long, float, double, string, bytes or fixed value, and appends it to `out` as JSON.
 pub(super) fn decode(
     scalar: &Type,
     logical: Option<Logical>,
@@ -30,7 +30,7 @@ pub(super) fn decode(
         Shape::Primitive(Primitive::String) => write_string(out, reader.string()?),
         Shape::Primitive(Primitive::Bytes) => print_bytes(reader.bytes()?, logical, out),
         Shape::Fixed(size) => print_bytes(reader.take(size)?, logical, out),
-        _ => unreachable!("the decoder reads a {} itself", scalar.keyword()),
+        _ => unreachable!("the record decoder handles type {} directly", scalar.keyword()),
     }
     Ok(())
 }
@@ -84,7 +84,8 @@ fn readable(bytes: &[u8], logical: Logical) -> Option<String> {
     }
 }
 
-/// Appends a primitive, enum or fixed value. `None` if the JSON is no value of the type.
+/// Appends the binary encoding of a primitive, enum or fixed value to `out`. Returns `None` if the JSON is not
+/// a valid value of the type.
 pub(super) fn encode(scalar: &Type, logical: Option<Logical>, json: &Json, out: &mut Vec<u8>) -> Option<()> {
     match &scalar.shape {
         Shape::Primitive(Primitive::Null) if json.is_null() => {}
@@ -109,7 +110,8 @@ pub(super) fn encode(scalar: &Type, logical: Option<Logical>, json: &Json, out: 
         }
         Shape::Primitive(Primitive::String) => {
             let text = json.as_str()?;
-            // Consumers that convert it would fail on this record.
+            // Reject a malformed UUID, because consumers that convert the logical type would fail on the
+            // record.
             if logical == Some(Logical::Uuid) && !format_guid(&parse_guid(text)?).eq_ignore_ascii_case(text) {
                 return None;
             }
@@ -125,7 +127,8 @@ pub(super) fn encode(scalar: &Type, logical: Option<Logical>, json: &Json, out: 
     Some(())
 }
 
-/// As [`encode`], but a logical type also takes its stored value. For a decimal, a string means only that.
+/// Like [`encode`], but a logical type also accepts its underlying value. For a decimal, a JSON string always
+/// means the underlying bytes.
 pub(super) fn encode_standard(scalar: &Type, logical: Logical, json: &Json, out: &mut Vec<u8>) -> Option<()> {
     match (logical, json.as_str()) {
         (Logical::Decimal { .. } | Logical::BigDecimal, Some(text)) => {
@@ -138,15 +141,17 @@ pub(super) fn encode_standard(scalar: &Type, logical: Logical, json: &Json, out:
     }
 }
 
-/// As bytes, "12.50" would be stored as over two billion, which its sender hardly means.
+/// Whether a string given as a decimal's raw bytes looks like a number instead. Read as bytes, "12.50" would be
+/// stored as over two billion, which the sender is unlikely to intend.
 fn may_mean_a_number(text: &str, logical: Logical) -> bool {
-    // Everyday amounts have bytes that look like one or two digits: 0.49 is "1". But without a scale, the readable form looks so, too.
+    // The bytes of common amounts can look like one or two digits: 0.49 is "1". With a scale of zero, the
+    // readable form looks the same, so the exception does not apply.
     let is_likely_bytes = text.len() <= 2 && matches!(logical, Logical::Decimal { scale: 1.., .. });
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     !is_likely_bytes && text.strip_prefix('-').unwrap_or(text).split(['.', ',']).all(is_digits)
 }
 
-/// Whether consumers can convert these bytes.
+/// Whether `bytes` is a valid encoding of the decimal type, which consumers will be able to convert.
 fn is_stored_decimal(bytes: &[u8], logical: Logical) -> bool {
     let Logical::Decimal { precision, scale } = logical else { return readable(bytes, logical).is_some() };
     !bytes.is_empty()
@@ -158,7 +163,7 @@ fn integer(json: &Json, logical: Option<Logical>) -> Option<i64> {
         return time::parse(logical?, text);
     }
     let number = json.as_number()?;
-    // Some programs print every number as `5.0` or `1e3`.
+    // Some programs print integers as `5.0` or `1e3`.
     number.as_i64().or_else(|| Decimal::parse(number.as_str())?.rescaled(19, 0)?.to_string().parse().ok())
 }
 
@@ -170,9 +175,11 @@ fn floating_text(json: &Json) -> Option<&str> {
     }
 }
 
-/// `size` is that of a fixed type, or zero.
+/// Converts JSON to the contents of a bytes or fixed value. `size` is the size of a fixed type, or zero for
+/// bytes.
 fn bytes_of(json: &Json, logical: Option<Logical>, size: usize) -> Option<Vec<u8>> {
-    // Avro's own JSON has the raw bytes of a decimal, too. They are refused, because "12,50" would pass for such bytes.
+    // Avro's standard JSON also uses raw bytes for a decimal. This function rejects them, because a typo such
+    // as "12,50" would be accepted as raw bytes.
     let text = match &json.value {
         Value::String(text) if logical.is_none() => {
             return text.chars().map(|c| u8::try_from(c).ok()).collect();
@@ -198,7 +205,7 @@ fn bytes_of(json: &Json, logical: Option<Logical>, size: usize) -> Option<Vec<u8
     }
 }
 
-/// What [`encode`] takes, for a message.
+/// Describes the JSON that [`encode`] accepts for a type, for use in an error message.
 pub(super) fn expectation(scalar: &Type, logical: Option<Logical>) -> String {
     let text = match (logical, &scalar.shape) {
         (Some(Logical::Decimal { precision, scale }), _) => {

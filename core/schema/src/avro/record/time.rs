@@ -1,6 +1,7 @@
-//! Dates, times and durations: between their stored numbers and ISO 8601.
+//! Converts Avro dates, times and durations between their underlying numbers and ISO 8601.
 //!
-//! All arithmetic is on civil times. The range of jiff's `Timestamp` lacks 9999-12-31, which databases use for "never".
+//! All arithmetic uses civil times, because the range of jiff's `Timestamp` excludes 9999-12-31, which
+//! databases use to mean "never".
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, Time};
@@ -12,7 +13,8 @@ const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 const NANOS_PER_DAY: i128 = 86_400 * NANOS_PER_SECOND;
 
-/// The nanoseconds in one stored unit, and the digits of a second that the unit has.
+/// Returns the nanoseconds per stored unit and the number of fractional-second digits of a date or time type.
+/// Returns `None` for other logical types.
 fn resolution(logical: Logical) -> Option<(i128, usize)> {
     match logical {
         Logical::Date => Some((NANOS_PER_DAY, 0)),
@@ -25,13 +27,14 @@ fn resolution(logical: Logical) -> Option<(i128, usize)> {
     }
 }
 
-/// For a message: how exact a time may be.
+/// Returns a suffix for an error message that states how many fractional-second digits the time type allows.
 pub(super) fn digits_limit(logical: Logical) -> String {
     let digits = resolution(logical).map_or(0, |(_, digits)| digits);
     format!(" (seconds have at most {digits} digits after the point)")
 }
 
-/// `None` if the number is no time of day, or lies outside of the years -9999 to 9999.
+/// Formats a stored date, time or timestamp as ISO 8601. Returns `None` if a time of day is out of range, or if
+/// the year is outside -9999 to 9999.
 pub(super) fn format(logical: Logical, stored: i64) -> Option<String> {
     let (unit, digits) = resolution(logical)?;
     let nanos = i128::from(stored) * unit;
@@ -48,11 +51,12 @@ pub(super) fn format(logical: Logical, stored: i64) -> Option<String> {
     }
 }
 
-/// `None` if the text has another form, or says more than the type can keep.
+/// Parses an ISO 8601 date, time or timestamp into its stored number. Returns `None` if the text has the wrong
+/// format or is more precise than the type.
 pub(super) fn parse(logical: Logical, text: &str) -> Option<i64> {
     let (unit, _) = resolution(logical)?;
     let nanos = if let Logical::Time(_) = logical {
-        // jiff would also take a whole timestamp, and drop its date and offset.
+        // jiff would also accept a complete timestamp, and drop its date and offset.
         if !text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.')) {
             return None;
         }
@@ -70,13 +74,13 @@ pub(super) fn parse(logical: Logical, text: &str) -> Option<i64> {
     if nanos % unit == 0 { i64::try_from(nanos / unit).ok() } else { None }
 }
 
-/// Writes months, days and milliseconds as `P1M2DT3.004S`.
+/// Formats an Avro duration (months, days and milliseconds) like `P1M2DT3.004S`.
 pub(super) fn format_duration(bytes: &[u8; 12]) -> String {
     let [months, days, millis] = [0, 1, 2].map(|index| u32::from_le_bytes(bytes.as_chunks().0[index]));
     format!("P{months}M{days}DT{}.{:03}S", millis / 1_000, millis % 1_000)
 }
 
-/// The reverse of [`format_duration`].
+/// Parses a duration into its 12 bytes. The inverse of [`format_duration`].
 pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
     let (months, rest) = text.strip_prefix('P')?.strip_suffix('S')?.split_once('M')?;
     let (days, seconds) = rest.split_once("DT")?;

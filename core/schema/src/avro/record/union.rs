@@ -1,4 +1,5 @@
-//! Which branch of a union a plain JSON value belongs to, and when a value has to name its branch.
+//! Selects the union branch for an untagged JSON value, and decides when a decoded value needs a tag that names
+//! its branch.
 
 use std::borrow::Cow;
 
@@ -9,26 +10,30 @@ use crate::avro::model::{Primitive, Record, Shape, Type, TypeId, Types};
 use crate::json::{self, Json, Number, Object, Value};
 use crate::limits::{Budget, Exhausted};
 
-/// How well a value suits a branch, judged without looking into its members. The best comes first.
+/// How well a JSON value matches a union branch, judged without inspecting the member values. Variants are
+/// ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
-    /// The decoder prints this branch in just this way.
+    /// The value has exactly the form that the decoder prints for this branch.
     Exact,
-    /// The value is `{"Branch": ...}`.
+    /// The value names the branch explicitly, as `{"Branch": ...}`.
     Tagged,
-    /// The branch takes many such values: a string, a map, or a time that is given as its number.
+    /// The branch accepts a broad class of such values: it is a string, a map, or a time given as its
+    /// underlying number.
     General,
-    /// The value must be converted or completed.
+    /// The value needs a conversion, or omits some of the record's fields.
     Converted,
-    /// A number is taken for a decimal or an integer, or characters are taken for bytes.
+    /// The value matches only by coercion: a number as a decimal or integer, or a string as raw bytes.
     Loose,
-    /// A float keeps only some of the digits.
+    /// The branch is a float, which would lose some of the number's digits.
     Rounded,
-    /// The record lacks so many of the keys. It is tried only for its error message.
+    /// The object has this many keys that are not fields of the record. The branch is tried only to produce its
+    /// error message.
     UnknownKeys(usize),
 }
 
-/// The indexes of the branches that may take the value, best first, each with the JSON to encode.
+/// Returns the indexes of the union branches that may accept the value, best match first, each with the JSON to
+/// encode for that branch.
 pub(super) fn candidates<'a>(
     types: &Types,
     branches: &[TypeId],
@@ -53,7 +58,8 @@ pub(super) fn candidates<'a>(
     Ok(found.into_iter().map(|(_, index, json)| (index, json)).collect())
 }
 
-/// The branch's full name. A dot comes first if `{"Name": value}` would pass for a record of the union.
+/// Returns the JSON tag for a union branch: its full name, prefixed with a dot if `{"Name": value}` could be
+/// mistaken for a record in the union.
 pub(super) fn tag_of<'a>(types: &'a Types, branches: &[TypeId], branch: TypeId) -> Cow<'a, str> {
     let name = types[branch].full_name();
     let has_only_that_field = |&id: &TypeId| match &types[id].shape {
@@ -63,7 +69,8 @@ pub(super) fn tag_of<'a>(types: &'a Types, branches: &[TypeId], branch: TypeId) 
     if branches.iter().any(has_only_that_field) { format!(".{name}").into() } else { name.into() }
 }
 
-/// Whether `tag` is the branch's [`tag_of`] or full name, or its simple name while no branch has that as its full name.
+/// Whether `tag` identifies `branch`: it equals the [`branch_tag`] or the full name, or it equals the simple
+/// name and is no branch's full name.
 pub(super) fn is_named(types: &Types, branches: &[TypeId], branch: TypeId, tag: &str) -> bool {
     if tag.strip_prefix('.') == Some(types[branch].full_name()) {
         return tag == tag_of(types, branches, branch);
@@ -108,9 +115,10 @@ fn survives_as_float(number: &Number) -> bool {
     (double as f32).to_string().parse() == Ok(double)
 }
 
-/// Whether the plain value of `branch`, which `ahead` begins with, would pass for that of another branch.
+/// Whether the next value in `lookahead`, of type `branch`, needs a tag because its untagged JSON could be
+/// mistaken for another branch.
 ///
-/// This matters most in a union of events that have the same fields and differ only in their names.
+/// This matters most in a union of event records that have the same fields and differ only in their names.
 pub(super) fn needs_tag(
     types: &Types,
     branches: &[TypeId],
@@ -144,7 +152,7 @@ pub(super) fn needs_tag(
         }
         // Most unions only make a value optional.
         _ if others.clone().all(|other| other.is(Primitive::Null)) => false,
-        // People could not tell these apart, even where the encoder can.
+        // A human reader could not distinguish these branches, even where the encoder can.
         (Shape::Primitive(Primitive::Bytes) | Shape::Fixed(_), None)
             if others.clone().any(prints_as_string) =>
         {
@@ -158,7 +166,8 @@ pub(super) fn needs_tag(
     })
 }
 
-/// The JSON that the decoder is about to print. `None` if the bytes are malformed.
+/// Decodes the next scalar value to JSON without advancing the decoder. Returns `None` if the bytes are
+/// malformed.
 fn peek_scalar(scalar: &Type, mut ahead: Reader<'_>) -> Option<Json> {
     if let Shape::Enum(enumeration) = &scalar.shape {
         let symbol = enumeration.symbols.get(usize::try_from(ahead.long().ok()?).ok()?)?;
@@ -169,7 +178,7 @@ fn peek_scalar(scalar: &Type, mut ahead: Reader<'_>) -> Option<Json> {
     json::parse(&text).ok()
 }
 
-/// The branch in which the encoder writes a number or a string.
+/// Returns the union branch that the encoder would select for an untagged JSON number or string.
 fn branch_of_scalar(
     types: &Types,
     branches: &[TypeId],

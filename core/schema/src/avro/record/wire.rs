@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Why bytes are not a value.
+/// The reason why bytes are not a valid binary Avro value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Malformed {
     Truncated,
@@ -22,7 +22,7 @@ impl fmt::Display for Malformed {
     }
 }
 
-/// The bytes that are not yet read. A copy can look ahead.
+/// A cursor over the unread bytes of a binary Avro record. Copy the reader to look ahead.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a>(pub &'a [u8]);
 
@@ -34,10 +34,10 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        Ok(self.take(N)?.try_into().expect("`take` returns as many bytes as asked"))
+        Ok(self.take(N)?.try_into().expect("`read_slice` returns exactly the requested length"))
     }
 
-    /// A zigzag number in groups of seven bits.
+    /// Reads a zigzag-encoded variable-length integer.
     pub(super) fn long(&mut self) -> Result<i64, Malformed> {
         let mut zigzag = 0u64;
         for shift in (0..64).step_by(7) {
@@ -66,11 +66,11 @@ impl<'a> Reader<'a> {
         str::from_utf8(self.bytes()?).map_err(|_| Malformed::NotUtf8)
     }
 
-    /// The number of items in the next block of an array or map. Zero ends it.
+    /// Reads the item count of the next block of an array or map. A count of zero terminates the array or map.
     pub(super) fn block(&mut self) -> Result<u64, Malformed> {
         let count = self.long()?;
         if count < 0 {
-            // The size of the block in bytes follows, for readers that skip it.
+            // A negative count is followed by the block's size in bytes, for readers that skip the block.
             self.long()?;
         }
         Ok(count.unsigned_abs())
@@ -86,9 +86,9 @@ pub(super) fn write_long(out: &mut Vec<u8>, value: i64) {
     out.push(zigzag as u8);
 }
 
-/// Writes a length, a count or an index.
+/// Writes a length, count or index as an Avro long.
 pub(super) fn write_count(out: &mut Vec<u8>, count: usize) {
-    write_long(out, i64::try_from(count).expect("nothing in memory is that long"));
+    write_long(out, i64::try_from(count).expect("an in-memory length fits in an i64"));
 }
 
 pub(super) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {

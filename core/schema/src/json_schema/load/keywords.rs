@@ -1,4 +1,5 @@
-//! Reads the value of one keyword, and says what it should have been.
+//! Typed accessors for the keywords of a JSON schema. Each returns an error that states the expected type if a
+//! value is invalid.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +65,8 @@ impl<'j> Located<'j> {
         self.read(keyword, "an integer of at most 2147483647", fitting)
     }
 
-    /// Draft 4 has no boolean schemas. Confluent insists on that only where an array may stand, too.
+    /// Rejects a boolean schema in draft 4, which has none. Confluent enforces this only for keywords that also
+    /// allow an array.
     pub(super) fn refuse_flag_in_draft_4(&self, keyword: &str, json: &Json) -> Result<(), Invalid> {
         if self.draft == Draft::Four && json.as_bool().is_some() {
             return Err(self.must_be(keyword, "an object or an array in draft 4", json));
@@ -72,7 +74,7 @@ impl<'j> Located<'j> {
         Ok(())
     }
 
-    /// The value of `required`, or of one dependency.
+    /// Parses an array of property names: the value of `required` or of one dependency.
     pub(super) fn names(&self, keyword: &str, json: &Json) -> Result<BTreeSet<String>, Invalid> {
         let wrong = |found| self.must_be(keyword, "an array of the names of properties", found);
         let items = json.as_array().ok_or_else(|| wrong(json))?;

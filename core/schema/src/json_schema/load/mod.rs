@@ -1,7 +1,8 @@
-//! Turns the JSON of a schema into a [`Model`], and refuses what Confluent refuses.
+//! Converts the JSON of a schema into a [`SchemaGraph`], and rejects the same schemas as Confluent.
 //!
-//! A schema's keywords are divided into parts, one for each shape. Several parts make an implied `allOf`. A schema inside
-//! of another gets its node at once and is read later, so nothing here recurses.
+//! The loader divides a schema's keywords into parts, one per shape, and combines multiple parts in an implied
+//! `allOf`. A nested schema is assigned its node immediately and loaded later from a queue, so the loader does
+//! not recurse.
 
 mod keywords;
 mod types;
@@ -16,7 +17,7 @@ use crate::Invalid;
 use crate::json::{Json, Value};
 use crate::limits::Budget;
 
-/// What a node counts for. It bounds the memory of a model.
+/// The work steps charged for each node. Bounds the memory of a loaded schema.
 const STEPS_PER_NODE: usize = 8;
 
 pub(super) fn load(documents: &Documents<'_>) -> Result<Model, Invalid> {
@@ -42,16 +43,19 @@ pub(super) fn load(documents: &Documents<'_>) -> Result<Model, Invalid> {
 struct Loader<'d, 'j> {
     documents: &'d Documents<'j>,
     nodes: Vec<Node>,
-    /// All `$ref`s to one place share its node.
+    /// Maps the address of each schema's JSON to its node, so that all `$ref`s to one schema share a node.
     by_address: BTreeMap<*const Json, NodeId>,
     unread: VecDeque<(NodeId, Located<'j>)>,
-    /// The schemas of the modern drafts: see `choose_compared_parts`.
+    /// The nodes of schemas in draft 2019-09 or later, whose implied `allOf`s are flattened by
+    /// `choose_compared_parts`.
     to_flatten: BTreeSet<NodeId>,
     fingerprints: Fingerprints,
     budget: Budget,
 }
 
 impl<'j> Loader<'_, 'j> {
+    /// Returns the node id for `schema`. On first use, allocates a placeholder node and queues the schema for
+    /// loading.
     fn node(&mut self, schema: Located<'j>) -> Result<NodeId, Invalid> {
         if let Some(&id) = self.by_address.get(&std::ptr::from_ref(schema.json)) {
             return Ok(id);
@@ -105,7 +109,8 @@ impl<'j> Loader<'_, 'j> {
             self.to_flatten.insert(id);
             node.unevaluated_properties = self.optional_child(schema, "unevaluatedProperties")?;
             node.unevaluated_items = self.optional_child(schema, "unevaluatedItems")?;
-            // The old drafts leave a definition unread until a `$ref` names it.
+            // Only the modern drafts load every definition. The old drafts skip a definition until a `$ref`
+            // points to it.
             for (_, definition) in schema.members("$defs")? {
                 self.child(schema, definition)?;
             }
@@ -121,7 +126,7 @@ impl<'j> Loader<'_, 'j> {
                 shapes.push((*keyword, self.reference(schema, keyword, reference)?));
             }
         }
-        // Before 2019-09, the keywords beside a `$ref` do not count.
+        // Before 2019-09, the sibling keywords of a `$ref` are ignored.
         let is_only_reference = !is_modern && !shapes.is_empty();
         let mut parts = Vec::new();
         if !is_only_reference {
@@ -144,7 +149,7 @@ impl<'j> Loader<'_, 'j> {
         keyword: &str,
         reference: &'j str,
     ) -> Result<Shape, Invalid> {
-        let written = schema.json.get(keyword).expect("the reference is its value");
+        let written = schema.json.get(keyword).expect("the reference was read from this keyword");
         let target = match self.documents.resolve(schema, written, reference, &mut self.budget)? {
             Target::Schema(target) => self.node(target)?,
             Target::MetaSchema => self.push(Node::new(Shape::Anything))?,
@@ -152,7 +157,8 @@ impl<'j> Loader<'_, 'j> {
         Ok(Shape::Reference(target))
     }
 
-    /// The shapes of the keywords that hold for values of any type.
+    /// Appends a shape for each keyword that applies to values of any type: `enum`, `const`, the combinators,
+    /// `not` and `if`.
     fn untyped_shapes(
         &mut self,
         schema: &Located<'j>,
@@ -199,7 +205,7 @@ impl<'j> Loader<'_, 'j> {
         Ok(set)
     }
 
-    /// A combination that nobody wrote.
+    /// Creates a combination of `parts` that is implied by the schema's keywords instead of written explicitly.
     fn imply(&mut self, rule: Rule, parts: Vec<Node>) -> Result<Node, Invalid> {
         let fingerprint = parts.iter().fold(1, |sum: u64, part| sum.wrapping_add(part.fingerprint));
         let parts = parts.into_iter().map(|part| self.push(part)).collect::<Result<_, _>>()?;
@@ -207,7 +213,8 @@ impl<'j> Loader<'_, 'j> {
         Ok(Node { fingerprint, ..Node::new(Shape::Combined(combined)) })
     }
 
-    /// Reads the keywords that describe a value and refuse none.
+    /// Validates the annotation keywords of `schema`, and records its default, its Kafka Connect type and its
+    /// unchecked keywords in `node`.
     fn annotate(&mut self, node: &mut Node, schema: &Located<'j>) -> Result<(), Invalid> {
         for keyword in ["title", "description"] {
             schema.text(keyword)?;
@@ -219,7 +226,8 @@ impl<'j> Loader<'_, 'j> {
             schema.flag("readOnly")?;
             schema.flag("writeOnly")?;
         }
-        // Confluent loses a default that stands beside a `$ref`. In the modern drafts, it also takes null for none.
+        // Confluent drops a default that is a sibling of a `$ref`. In the modern drafts, it also treats a null
+        // default as absent.
         let is_reference = matches!(node.shape, Shape::Reference(_));
         let counts = |default: &Json| schema.draft != Draft::Modern || !default.is_null();
         node.has_default = schema.json.get("default").is_some_and(counts) && !is_reference;
@@ -227,7 +235,8 @@ impl<'j> Loader<'_, 'j> {
         for &(keyword, _) in NOTED_KEYWORDS {
             let is_judged = match keyword {
                 "exclusiveMinimum" | "exclusiveMaximum" => schema.draft != Draft::Four,
-                // Pydantic writes these without a `$schema`, so Confluent reads them as draft 7, which has none of them.
+                // Pydantic writes these keywords without a `$schema`, so Confluent reads the schema as draft 7,
+                // which does not define them.
                 "prefixItems" | "dependentRequired" | "dependentSchemas" => schema.draft == Draft::Modern,
                 _ => false,
             };
@@ -243,8 +252,9 @@ impl<'j> Loader<'_, 'j> {
         Ok(())
     }
 
-    /// In the modern drafts, Confluent dissolves an implied `allOf` in the combination around it, even in a `oneOf`. That
-    /// changes what the schema means, so only verdicts follow it.
+    /// Computes the subschemas of a combination that compatibility checks compare. In the modern drafts,
+    /// Confluent flattens an implied `allOf` into the enclosing combination, even into a `oneOf`. That changes
+    /// the schema's meaning, so document validation does not use the flattened list.
     fn choose_compared_parts(&mut self, id: NodeId) -> Result<(), Invalid> {
         let Shape::Combined(combined) = &self.nodes[id].shape else { return Ok(()) };
         let mut compared = Vec::new();

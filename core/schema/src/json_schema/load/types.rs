@@ -1,4 +1,4 @@
-//! Reads `type`, and the keywords that hold for values of one type.
+//! Loads the `type` keyword and the keywords that apply to only one JSON type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::json_schema::model::{
 
 const TYPES: [&str; 7] = ["string", "integer", "number", "boolean", "null", "array", "object"];
 
-/// The keywords of a type.
+/// Returns the keywords that apply to the JSON type `name` in `draft`.
 fn keywords(name: &str, draft: Draft) -> &'static [&'static str] {
     const ARRAY: [&str; 6] = ["items", "additionalItems", "minItems", "maxItems", "uniqueItems", "contains"];
     const OBJECT: [&str; 8] = [
@@ -28,7 +28,8 @@ fn keywords(name: &str, draft: Draft) -> &'static [&'static str] {
     ];
     match (name, draft) {
         ("string", Draft::Modern) => &["minLength", "maxLength", "pattern"],
-        // So `{"type": "integer", "format": "int32"}` is an `allOf` of an integer and of rules for strings.
+        // Because `format` counts as a string keyword, `{"type": "integer", "format": "int32"}` is an `allOf`
+        // of an integer and string rules.
         ("string", _) => &["minLength", "maxLength", "pattern", "format"],
         ("number" | "integer", _) => {
             &["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"]
@@ -55,7 +56,8 @@ fn keywords(name: &str, draft: Draft) -> &'static [&'static str] {
     }
 }
 
-/// Whether the schema has this keyword. In the modern drafts, Confluent passes over an empty list of properties.
+/// Whether the schema has `keyword`. In the modern drafts, Confluent treats an empty `properties` or
+/// `patternProperties` as absent.
 fn makes_part(schema: &Located<'_>, keyword: &str) -> bool {
     let Some(json) = schema.json.get(keyword) else { return false };
     let is_empty = json.as_object().is_some_and(|object| object.is_empty());
@@ -63,7 +65,8 @@ fn makes_part(schema: &Located<'_>, keyword: &str) -> bool {
 }
 
 impl<'j> Loader<'_, 'j> {
-    /// A part for `type` with the keywords of its types, and one for each other type of which the schema has keywords.
+    /// Builds the type-specific nodes of a schema: one for `type` with the keywords of the declared types, and
+    /// one for each undeclared type whose keywords the schema uses.
     pub(super) fn typed_parts(&mut self, schema: &Located<'j>) -> Result<Vec<Node>, Invalid> {
         let mut parts = Vec::new();
         let mut declared = Vec::new();
@@ -188,7 +191,7 @@ impl<'j> Loader<'_, 'j> {
             dependent_schemas: BTreeMap::new(),
         };
         for (name, json) in schema.members("properties")? {
-            // Confluent passes over an id that has slipped in among the properties.
+            // Confluent ignores an id keyword that is misplaced among the properties.
             let is_stray_id = name == schema.draft.id_keyword() && json.as_object().is_none();
             if !is_stray_id || schema.draft == Draft::Modern {
                 rules.properties.insert(name.to_owned(), self.child(schema, json)?);
@@ -201,7 +204,8 @@ impl<'j> Loader<'_, 'j> {
             self.budget.spend(written.len())?;
             rules.patterns.push((schema.pattern(written, json)?, self.child(schema, json)?));
         }
-        // The first pattern that matches decides a verdict, which must not change when the schema is normalised.
+        // Sort the patterns: the first matching pattern decides a verdict, which must not change when the
+        // schema is normalized.
         rules.patterns.sort_by(|a, b| a.0.written.cmp(&b.0.written));
 
         let is_list = |(_, json): &(&str, &Json)| json.as_array().is_some();
