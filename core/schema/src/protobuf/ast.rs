@@ -1,17 +1,18 @@
-//! A `.proto` file as its author wrote it, without comments. The stored text depends on details that a
-//! descriptor loses: the spelling of numbers, the order of options, and which ranges share a statement.
+//! The syntax tree of a `.proto` file as its author wrote it, without comments. The tree preserves details that
+//! the stored text depends on and that a descriptor loses: the spelling of numbers, the order of options, and
+//! which ranges share a statement.
 
 use crate::Invalid;
 use crate::limits::Exhausted;
 
-/// The highest field number, for which a range says `max`.
+/// The highest valid field number. A range writes this number as `max`.
 pub(super) const NUMBER_MAX: i32 = (1 << 29) - 1;
 
-/// Why a file is no valid schema.
+/// An error that makes a `.proto` file or descriptor an invalid schema.
 #[derive(Debug)]
 pub(super) struct Mistake {
     pub message: String,
-    /// The offset in the text, in bytes.
+    /// The byte offset of the error in the source text, if the error has a position.
     pub at: Option<usize>,
 }
 
@@ -31,11 +32,12 @@ impl From<Exhausted> for Mistake {
     }
 }
 
+/// The syntax tree of one `.proto` file.
 #[derive(Default)]
 pub(super) struct File {
-    /// A file that names no syntax is proto2.
+    /// The file's `syntax` statement. A file without one is proto2.
     pub syntax: Option<Syntax>,
-    /// Empty if the file has none.
+    /// The package name, or an empty string if the file declares no package.
     pub package: String,
     pub imports: Vec<Import>,
     pub options: Vec<Setting>,
@@ -70,7 +72,7 @@ pub(super) struct Import {
     pub path: String,
 }
 
-/// In the order in which the stored text lists them.
+/// The modifier of an `import` statement. The stored text lists imports in the order of these variants.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ImportKind {
     Plain,
@@ -82,10 +84,10 @@ pub(super) enum ImportKind {
 pub(super) struct Message {
     pub name: String,
     pub at: usize,
-    /// One list for each `reserved` statement.
+    /// The reserved numbers and names, with one inner list for each `reserved` statement.
     pub reserved: Vec<Vec<Reserved>>,
     pub options: Vec<Setting>,
-    /// The fields and groups outside of oneofs.
+    /// The message's fields and groups that do not belong to a oneof.
     pub fields: Vec<Field>,
     pub oneofs: Vec<Oneof>,
     pub extensions: Vec<Extensions>,
@@ -95,7 +97,8 @@ pub(super) struct Message {
 }
 
 impl Message {
-    /// Whether this is the message that a compiler makes for a map. A descriptor has maps in this form.
+    /// Returns whether this is the entry message that `protoc` generates for a map field. Descriptors represent
+    /// maps in this form.
     pub(super) fn is_map_entry(&self) -> bool {
         standard_option(&self.options, "map_entry") == Some("true")
     }
@@ -113,7 +116,7 @@ pub(super) struct Field {
     pub number: i32,
     pub label: Option<Label>,
     pub field_type: FieldType,
-    /// With `default` and `json_name`.
+    /// The field's options, including the pseudo-options `default` and `json_name`.
     pub options: Vec<Setting>,
 }
 
@@ -151,7 +154,7 @@ pub(super) enum FieldType {
 #[derive(Clone)]
 pub(super) enum TypeName {
     Scalar(Scalar),
-    /// A message or an enum, as the author wrote its name.
+    /// A message or enum type, with its name as written in the source (not resolved).
     Named(String),
 }
 
@@ -164,7 +167,7 @@ impl TypeName {
     }
 }
 
-/// The values are those of `FieldDescriptorProto.Type`.
+/// A Protobuf scalar type. The discriminants are the values of `FieldDescriptorProto.Type`.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Scalar {
     Double = 1,
@@ -219,7 +222,7 @@ impl Scalar {
         !matches!(self, Self::Double | Self::Float | Self::Bytes)
     }
 
-    /// The least and the greatest value of an integer type.
+    /// Returns the minimum and maximum value of an integer type, or `None` for other types.
     pub(super) fn bounds(self) -> Option<(i128, i128)> {
         match self {
             Self::Int32 | Self::Sint32 | Self::Sfixed32 => Some((i32::MIN.into(), i32::MAX.into())),
@@ -239,7 +242,7 @@ pub(super) enum Reserved {
 #[derive(Clone, Copy)]
 pub(super) struct Range {
     pub first: i32,
-    /// What stands behind `to`. It belongs to the range.
+    /// The inclusive end of the range, written after `to`. `None` if the range is written as a single number.
     pub to: Option<i32>,
 }
 
@@ -253,7 +256,7 @@ impl Range {
     }
 }
 
-/// An `extensions` statement.
+/// An `extensions` statement, which declares the field numbers that are available to extensions of a message.
 pub(super) struct Extensions {
     pub ranges: Vec<Range>,
     pub options: Vec<Setting>,
@@ -295,19 +298,20 @@ pub(super) struct Method {
     pub options: Vec<Setting>,
 }
 
-/// What a method takes or returns.
+/// The request type or response type of an RPC method.
 pub(super) struct Payload {
     pub message: String,
     pub is_stream: bool,
 }
 
-/// An option, such as `packed = true` or `(validate.rules).string.min_len = 1`.
+/// An option assignment, such as `packed = true` or `(validate.rules).string.min_len = 1`.
 #[derive(Clone)]
 pub(super) struct Setting {
     pub name: String,
-    /// Whether the name stands in parentheses.
+    /// Whether this is a custom option, whose name is written in parentheses.
     pub is_custom: bool,
-    /// The names that follow the first one.
+    /// The field names that follow the option's name: `string` and `min_len` in
+    /// `(validate.rules).string.min_len`.
     pub path: Vec<String>,
     pub value: Value,
 }
@@ -317,7 +321,8 @@ impl Setting {
         Self { name: name.to_owned(), is_custom: false, path: Vec::new(), value }
     }
 
-    /// The value with the path in it: `(a).b = 1` has the value `{ b: 1 }`.
+    /// Returns the option's value wrapped in one map for each name of `path`. For `(a).b = 1`, the result is
+    /// `{ b: 1 }`.
     pub(super) fn whole_value(&self) -> Value {
         self.path.iter().rev().fold(self.value.clone(), |value, name| Value::Map(vec![(name.clone(), value)]))
     }
@@ -326,14 +331,14 @@ impl Setting {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Text(String),
-    /// A number, a boolean or a value of an enum, as written.
+    /// An unquoted value as written in the source: a number, a boolean or an enum constant.
     Word(String),
     List(Vec<Value>),
     Map(Vec<(String, Value)>),
 }
 
 impl Value {
-    /// The items of a list, or else the value itself.
+    /// Returns the items of a list. Any other value becomes a single item.
     pub(super) fn into_items(self) -> Vec<Value> {
         match self {
             Self::List(items) => items,
@@ -342,7 +347,8 @@ impl Value {
     }
 }
 
-/// The value of one of Protobuf's own options, if it is a text or a word. The last mention counts.
+/// Returns the value of the standard (non-custom) option `name`, or `None` if the option is absent or its value
+/// is a list or map. If the option is set more than once, the last assignment applies.
 pub(super) fn standard_option<'a>(options: &'a [Setting], name: &str) -> Option<&'a str> {
     match &options.iter().rfind(|option| !option.is_custom && option.name == name)?.value {
         Value::Text(text) | Value::Word(text) => Some(text),
@@ -355,17 +361,17 @@ pub(super) fn is_identifier(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// Whether it is identifiers with dots between them, and perhaps one before them.
+/// Returns whether `name` consists of identifiers separated by dots, with an optional leading dot.
 pub(super) fn is_dotted_name(name: &str) -> bool {
     name.strip_prefix('.').unwrap_or(name).split('.').all(is_identifier)
 }
 
-/// The full name of what is declared as `name` in a package or message.
+/// Returns the fully qualified name of `name` declared in `scope`, which is a package or a message.
 pub(super) fn join(scope: &str, name: &str) -> String {
     if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") }
 }
 
-/// The name that `protoc` gives a field in JSON: `pick_up` becomes `pickUp`.
+/// Returns the JSON name that `protoc` derives from a field name: `pick_up` becomes `pickUp`.
 pub(super) fn camel_case(name: &str) -> String {
     let mut camel = String::new();
     let mut follows_underscore = false;
@@ -378,7 +384,7 @@ pub(super) fn camel_case(name: &str) -> String {
     camel
 }
 
-/// The name that `protoc` gives the entries of a map field.
+/// Returns the name of the entry message that `protoc` generates for a map field: `by_id` becomes `ByIdEntry`.
 pub(super) fn map_entry_name(field: &str) -> String {
     camel_case(&format!("_{field}_entry"))
 }

@@ -1,4 +1,5 @@
-//! The files that serializers import without registering them: Google's and Confluent's own types.
+//! The built-in `.proto` files, which declare Google's and Confluent's own types. Serializers import these
+//! files without registering them as references.
 
 use std::sync::{Arc, LazyLock};
 
@@ -6,10 +7,12 @@ use super::link::link;
 use super::parse::parse;
 use super::types::Types;
 
-/// Names, numbers and types of their fields. A line `// file NAME` begins each file.
+/// The concatenated texts of the built-in files, reduced to the names, numbers and types of their fields. Each
+/// file starts with a line `// file NAME`.
 const FILES: &str = include_str!("builtin.txt");
 
-/// The lowest layer of every schema's types. It is parsed when the first schema needs it.
+/// Returns the built-in types, which form the lowest layer of every schema's type table. The first call parses
+/// them.
 pub(super) fn types() -> &'static Arc<Types> {
     static TYPES: LazyLock<Arc<Types>> = LazyLock::new(|| {
         let mut files = Vec::new();

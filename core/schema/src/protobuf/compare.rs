@@ -1,7 +1,8 @@
-//! Whether one schema may follow another, by the rules of Confluent's registry 8.3.
+//! Checks the compatibility of two Protobuf schemas by the rules of Confluent Schema Registry 8.3.
 //!
-//! Messages meet by name and fields by number. Those rules have gaps: they pass over groups, and over the type
-//! of a field that enters or leaves a oneof. The verdict has the same gaps, and `warnings` covers them.
+//! Messages are matched by name, and fields by number. Confluent's rules have gaps: they ignore groups, and the
+//! type of a field that moves into or out of a oneof. This module has the same gaps, and the `warnings` module
+//! covers them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,6 +12,8 @@ use super::{OWN_FILE, ProtobufSchema};
 use crate::limits::{Budget, Exhausted, FINDINGS_MAX};
 use crate::{Direction, Finding};
 
+/// Returns the reasons why `reader` cannot read records written with `writer`. `direction` determines which of
+/// the two schemas the findings call old and new.
 pub(super) fn findings(
     reader: &ProtobufSchema,
     writer: &ProtobufSchema,
@@ -25,8 +28,9 @@ pub(super) fn findings(
     comparison.walk.finish(result)
 }
 
-/// The pairs of messages that a comparison visits, and what it finds. A queue takes the place of recursion,
-/// because a chain of messages that refer to each other can be as long as the schema.
+/// The state of a traversal over pairs of corresponding messages in two schemas: the pairs still to compare,
+/// and the findings so far. The traversal uses a queue instead of recursion, because a chain of messages that
+/// refer to each other can be as long as the schema.
 #[derive(Default)]
 pub(super) struct Walk {
     pub budget: Budget,
@@ -42,7 +46,8 @@ impl Walk {
         }
     }
 
-    /// Notes that the entries of a map were compared as the map's key and value.
+    /// Marks the entry messages of two maps as visited, because the caller has already compared the maps' key
+    /// and value types.
     pub(super) fn skip_entries(&mut self, first: Type, second: Type) {
         if let (Type::Message(first), Type::Message(second)) = (first, second) {
             self.seen.insert((first, second));
@@ -61,21 +66,22 @@ impl Walk {
     }
 }
 
-/// How a field's type differs from what it was.
+/// An incompatible difference between the types of a field in two schemas.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum TypeChange {
-    /// Between a scalar, a map and a message.
+    /// The field's type changes from one of scalar (or enum), map and message to another.
     Kind,
-    /// Between scalars that differ on the wire.
+    /// The field's type changes between scalars that have different wire encodings.
     Encoding,
-    /// To a message of another name.
+    /// The field's type changes to a message with a different name.
     Message,
 }
 
-/// `None` if each type reads the other's bytes, as far as their names tell.
+/// Classifies the difference between two field types. Returns `None` if the types are wire-compatible. Message
+/// types are compared by name only.
 pub(super) fn type_change(first: (&Types, Type), second: (&Types, Type)) -> Option<TypeChange> {
     match (first.0.map_entry(first.1), second.0.map_entry(second.1)) {
-        // The linker allows no map in a map, so this goes one level deep.
+        // The linker rejects a map whose value is a map, so this recursion is at most one level deep.
         (Some((first_key, first_value)), Some((second_key, second_value))) => {
             return type_change((first.0, first_key.value_type), (second.0, second_key.value_type)).or_else(
                 || type_change((first.0, first_value.value_type), (second.0, second_value.value_type)),
@@ -94,7 +100,7 @@ pub(super) fn type_change(first: (&Types, Type), second: (&Types, Type)) -> Opti
     }
 }
 
-/// One scalar for all that read each other's bytes.
+/// Maps a type to the scalar that represents its wire encoding. Wire-compatible types map to the same scalar.
 fn encoding(of: Type) -> Scalar {
     match of {
         Type::Enum(_) | Type::Scalar(Scalar::Int32 | Scalar::Uint32 | Scalar::Uint64 | Scalar::Bool) => {
@@ -108,26 +114,28 @@ fn encoding(of: Type) -> Scalar {
     }
 }
 
-/// Whether the rules refuse this change of label. They look only at numbers, and only at written labels.
+/// Returns whether the compatibility rules reject the change of label between two versions of a field. The
+/// rules check only fields with a numeric encoding, and only if both labels are explicit.
 pub(super) fn is_label_refused(first: &Field, second: &Field) -> bool {
     let are_written = first.label.is_some() && second.label.is_some();
     are_written && first.label != second.label && encoding(first.value_type) != Scalar::Bytes
 }
 
-/// A field as findings name it.
+/// Returns the path by which findings identify a field or oneof of `message`, such as `Ride.tip`.
 pub(super) fn path(message: &MessageType, member: &str) -> String {
     format!("{}.{member}", message.name.local())
 }
 
+/// The state of one compatibility check of a reader's schema against a writer's schema.
 struct Comparison<'a> {
     reader: &'a Types,
     writer: &'a Types,
     direction: Direction,
-    /// In its pairs the reader's message comes first.
+    /// The traversal of message pairs. In each pair, the reader's message is first and the writer's second.
     walk: Walk,
 }
 
-/// The field with this number, unless it is a group.
+/// Returns the field of `message` with the given number, or `None` if there is no such field or it is a group.
 fn plain_field(message: &MessageType, number: i32) -> Option<&Field> {
     message.field(number).filter(|field| !field.is_group)
 }
@@ -185,7 +193,8 @@ impl Comparison<'_> {
     }
 
     fn fields_of_reader(&mut self, reader: &MessageType, writer: &MessageType) {
-        // For each oneof: its fields that the writer has outside of oneofs, and whether it has any inside.
+        // For each of the reader's oneofs: the names of its fields that the writer declares outside any oneof,
+        // and whether the writer declares any of its fields inside a oneof.
         let mut origins = vec![(Vec::new(), false); reader.oneofs.len()];
         for read in reader.fields.iter().filter(|field| !field.is_group) {
             let was_in_oneof = plain_field(writer, read.number).map(|written| written.oneof.is_some());
@@ -221,7 +230,8 @@ impl Comparison<'_> {
             readers = read.value_type;
             writers = written.value_type;
         }
-        // The schema's own messages meet by their declarations. Imported ones meet only through fields.
+        // The schema's own messages are matched through their declarations, but imported messages are reached
+        // only through fields.
         if let (None, Type::Message(readers), Type::Message(writers)) = (change, readers, writers) {
             self.walk.visit((readers, writers));
         }

@@ -1,9 +1,11 @@
-//! Records as JSON, by Protobuf's JSON mapping with the schema's field names.
+//! Decodes Protobuf records to JSON. The output follows Protobuf's JSON mapping, by default with the field
+//! names of the schema.
 //!
-//! The mapping drops or refuses some of what a record can hold. Here it is shown, in a form that `encode` takes:
-//! - A field that the schema lacks has its number as its key: `"#7":[{"varint":"5"}]`.
-//! - An `Any` of a type that the schema lacks has its bytes under `"@value"`.
-//! - One of Google's types whose content does not fit its own form looks like any other message.
+//! The standard mapping drops or rejects some content that a record can contain. This module prints that
+//! content in a form that `encode` accepts:
+//! - An unknown field uses its number as the key: `"#7":[{"varint":"5"}]`.
+//! - An `Any` whose type is not in the schema has its bytes under `"@value"`.
+//! - A well-known type whose content has no special JSON representation is printed like any other message.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -20,14 +22,15 @@ use crate::Undecodable;
 use crate::json::{shortened, write_string};
 use crate::limits::RECORD_BYTES_MAX;
 
-/// Which fields the JSON has, and under which names.
+/// Selects which fields the decoded JSON contains, and how it names them.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Dialect {
-    /// The fields that were written.
+    /// Prints only the fields that are present in the record.
     Sparse,
-    /// Also the scalars that a writer leaves out because they are zero.
+    /// Prints the fields that are present, and the scalar fields that writers omit when their value is zero.
     WithZeros,
-    /// Also empty lists and maps, and all fields under their JSON names, such as `riderId`.
+    /// Like `WithZeros`, but also prints empty lists and maps, and uses the JSON names of fields, such as
+    /// `riderId`.
     Standard,
 }
 
@@ -60,11 +63,12 @@ struct Decoder<'a> {
     dialect: Dialect,
 }
 
-/// The fields of one message, ordered by number. A field has an entry for each time that it was written.
+/// The wire values of one encoded message, sorted by field number. A field has one entry for each of its
+/// occurrences on the wire.
 struct Content<'a> {
     known: Vec<(&'a Field, Raw<'a>)>,
     unknown: Vec<(i32, Raw<'a>)>,
-    /// Empty with [`Dialect::Sparse`].
+    /// The absent fields that are printed with their zero value. Empty with [`ProtoJsonDialect::Sparse`].
     zero: Vec<&'a Field>,
 }
 
@@ -77,7 +81,8 @@ impl<'a> Content<'a> {
         self.known.iter().rfind(|(field, _)| field.number == number).map(|(_, value)| *value)
     }
 
-    /// Setting a field of a oneof clears the others.
+    /// Applies Protobuf's rule that setting a field of a oneof clears the others: retains only the final run of
+    /// values of each oneof.
     fn keep_last_of_oneofs(&mut self) {
         let mut runs: BTreeMap<usize, (i32, usize)> = BTreeMap::new();
         for (place, (field, _)) in self.known.iter().enumerate() {
@@ -96,7 +101,8 @@ impl<'a> Content<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// A message that was written in several pieces is the sum of them.
+    /// Parses the fields of a message of type `id`. A message can occur on the wire in several `fragments`,
+    /// which are merged.
     fn content(&self, id: MessageId, pieces: &[Raw<'a>]) -> Result<Content<'a>, Undecodable> {
         let message = self.types.message(id);
         let mut content = Content { known: Vec::new(), unknown: Vec::new(), zero: Vec::new() };
@@ -139,7 +145,8 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// Begins a member or an item.
+    /// Starts an object member or array item by writing a comma if one is needed. Fails if the JSON has
+    /// exceeded the record size limit.
     fn separate(&mut self) -> Result<(), Undecodable> {
         if self.out.len() > RECORD_BYTES_MAX {
             return Err(Undecodable::new(format!(
@@ -223,7 +230,8 @@ impl<'a> Decoder<'a> {
         self.out.push('}');
     }
 
-    /// Without values, this writes the zero of the field's type.
+    /// Writes the JSON value of `field` from its wire values. If `values` is empty, writes the zero value of
+    /// the field's type.
     fn field(&mut self, field: &Field, values: &[Raw<'a>]) -> Result<(), Undecodable> {
         if !field.is_repeated() {
             return self.marked_value(field, values);
@@ -255,7 +263,8 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// Writes the entries of a map as an object. It declines other lists, and entries with unknown fields.
+    /// Writes the entries of a map field as a JSON object. Returns `false` and writes nothing if `value_type`
+    /// is not a map entry, or if an entry has unknown fields.
     fn map(&mut self, of: Type, values: &[Raw<'a>]) -> Result<bool, Undecodable> {
         let (Type::Message(id), Some((key, value))) = (of, self.types.map_entry(of)) else {
             return Ok(false);
@@ -268,7 +277,7 @@ impl<'a> Decoder<'a> {
                 return Ok(false);
             }
             let key = self.map_key(key.value_type, entry.last(1))?;
-            // Of entries with the same key, the last one counts.
+            // If several entries have the same key, the last one wins.
             let place = *places.entry(key.clone()).or_insert(entries.len());
             if place == entries.len() {
                 entries.push((key, Vec::new()));
@@ -293,7 +302,8 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Marks a group that the schema takes for a message.
+    /// Writes one value of `field`. If the value is a group on the wire but the schema declares a message, adds
+    /// the member `"@group":true`.
     fn marked_value(&mut self, field: &Field, values: &[Raw<'a>]) -> Result<(), Undecodable> {
         if let Some(Raw::Group(_)) = values.last()
             && let Some(id) = groups::markable(self.types, field)
@@ -308,7 +318,8 @@ impl<'a> Decoder<'a> {
         self.value(field.value_type, values)
     }
 
-    /// Of several values of a scalar, the last one counts.
+    /// Writes one JSON value from all wire occurrences of a non-repeated field. For a scalar, the last
+    /// occurrence wins; the occurrences of a message are merged.
     fn value(&mut self, of: Type, values: &[Raw<'a>]) -> Result<(), Undecodable> {
         let last = values.last().copied();
         match of {
@@ -331,7 +342,8 @@ impl<'a> Decoder<'a> {
             Scalar::Bool => self.put(bits != 0),
             Scalar::Double => self.float(&format!("{:?}", f64::from_bits(bits))),
             Scalar::Float => self.float(&format!("{:?}", f32::from_bits(bits as u32))),
-            // These are strings, because many readers of JSON round numbers beyond 53 bits.
+            // 64-bit integers are printed as strings, because many JSON parsers round numbers of more than 53
+            // bits.
             Scalar::Int64 | Scalar::Uint64 | Scalar::Sint64 | Scalar::Fixed64 | Scalar::Sfixed64 => {
                 self.put(format_args!("\"{}\"", integer(scalar, bits)));
             }
@@ -351,7 +363,8 @@ impl<'a> Decoder<'a> {
         });
     }
 
-    /// Writes one of Google's types in its own form, and tells whether it did.
+    /// Writes a well-known type, such as `Timestamp`, in its special JSON representation. Returns `false` and
+    /// writes nothing if the message is not a well-known type or its content has no such representation.
     fn own_form(&mut self, id: MessageId, content: &Content<'a>) -> Result<bool, Undecodable> {
         let message = self.types.message(id);
         let Some(well_known) = message.well_known else { return Ok(false) };
@@ -372,7 +385,7 @@ impl<'a> Decoder<'a> {
             WellKnown::Any if content.known.is_empty() => None,
             WellKnown::Any => return self.any(content).map(|()| true),
             WellKnown::Wrapper | WellKnown::Value => {
-                // The first field of a `Value` is its null.
+                // An empty `google.protobuf.Value` uses its first field, which represents null.
                 let field = content.known.last().map_or(&message.fields[0], |(field, _)| field);
                 return self.field(field, &content.values(field.number)).map(|()| true);
             }
@@ -404,10 +417,11 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Whether a value can be one of this field. Protobuf treats any other as an unknown field.
+/// Returns whether the wire type of `value` is valid for `field`. Protobuf treats a value with any other wire
+/// type as an unknown field.
 fn fits(field: &Field, value: Raw<'_>) -> bool {
     match value {
-        // The text of a descriptor shows a group as a message.
+        // The text that is printed from a descriptor declares a group as a message field.
         Raw::Group(_) => matches!(field.value_type, Type::Message(_)),
         Raw::Bytes(_) if field.is_repeated() => true,
         _ => value.wire_type() == field.value_type.wire_type(),

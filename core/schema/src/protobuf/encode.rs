@@ -1,5 +1,6 @@
-//! Records from JSON. This takes Protobuf's JSON mapping with either name of a field, and all that `decode`
-//! prints. It writes the bytes that Protobuf's own libraries write, because equal keys must have equal bytes.
+//! Encodes JSON as Protobuf records. Accepts Protobuf's JSON mapping, with either the declared name or the JSON
+//! name of a field, and everything that `decode` prints. The output matches that of Protobuf's own libraries
+//! byte for byte, because equal record keys must have equal bytes.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use crate::Unencodable;
 use crate::json::{self, Json, Value, shortened};
 use crate::limits::{Budget, RECORD_BYTES_MAX};
 
-/// How often one record may compare names. Looking for a field or a value compares with each of them.
+/// The maximum number of name comparisons for encoding one record. Each lookup of a field or enum constant is a
+/// linear search, and is charged one comparison per candidate.
 const COMPARISONS_MAX: u64 = 500_000_000;
 
 pub(super) fn encode(types: &Types, message: MessageId, text: &str) -> Result<Vec<u8>, Unencodable> {
@@ -34,7 +36,7 @@ fn expected(what: &str, found: &Json) -> Unencodable {
     Unencodable::new(format!("expected {what}, but found {}", found.describe()))
 }
 
-/// A value before it is written.
+/// The owned wire value of a field, before it is written with its tag.
 enum Encoded {
     Number(Raw<'static>),
     Bytes(Vec<u8>),
@@ -172,7 +174,7 @@ impl<'a> Encoder<'a> {
             if field.is_packed {
                 packed.value(encoded.raw());
             } else if entry.is_some() {
-                // The entries of a map are never delimited.
+                // Map entries are never encoded as groups.
                 out.field(field.number, encoded.raw());
             } else {
                 write(out, field, &encoded);
@@ -184,7 +186,8 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    /// Makes a group of a message that is marked as one.
+    /// Encodes one value of `field`. An object with the member `"@group":true` is encoded as a group instead of
+    /// a message.
     fn marked_value(&mut self, field: &Field, json: &Json) -> Result<Encoded, Unencodable> {
         if let Some(id) = groups::markable(self.types, field)
             && let Some(object) = json.as_object()
@@ -214,7 +217,8 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Reads one of Google's types in its own form, and tells whether the value has that form.
+    /// Encodes a well-known type, such as `Timestamp`, from its special JSON representation. Returns `false`
+    /// and writes nothing if the caller must encode `json` as an ordinary message.
     fn own_form(
         &mut self,
         out: &mut Writer,
@@ -358,7 +362,7 @@ fn encode_scalar(scalar: Scalar, json: &Json) -> Result<Encoded, Unencodable> {
             return Ok(Encoded::Bytes(text.into()));
         }
         Scalar::Bytes => return Ok(Encoded::Bytes(base64(json)?)),
-        // The keys of a map are strings.
+        // Accept a string too, because JSON has only strings as map keys.
         Scalar::Bool => {
             let flag = json.as_bool().or_else(|| json.as_str()?.parse().ok());
             flag.ok_or_else(|| expected("true or false", json))?.into()
@@ -387,7 +391,7 @@ fn encode_scalar(scalar: Scalar, json: &Json) -> Result<Encoded, Unencodable> {
     }))
 }
 
-/// A number may also stand in quotes.
+/// Returns the text of a JSON number or string. Protobuf's JSON mapping allows numbers in quotes.
 fn digits(json: &Json) -> Option<&str> {
     json.as_number().map(|number| number.as_str()).or(json.as_str())
 }
@@ -401,14 +405,15 @@ fn float(json: &Json) -> Option<f64> {
     }
 }
 
-/// `1.0` and `1e3` are integers too, as long as a double holds them exactly.
+/// Parses a JSON number or string as an integer. Also accepts forms such as `1.0` and `1e3`, if a double
+/// represents the value exactly.
 fn integer(json: &Json) -> Option<i128> {
     const EXACT_END: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
     let whole = || float(json).filter(|number| number.fract() == 0.0 && number.abs() < EXACT_END);
     digits(json)?.parse().ok().or_else(|| Some(whole()? as i128))
 }
 
-/// Either alphabet of Base64, with or without padding.
+/// Decodes a JSON string in standard or URL-safe Base64, with or without padding.
 fn base64(json: &Json) -> Result<Vec<u8>, Unencodable> {
     let standard = json.as_str().map(|text| text.trim_end_matches('=').replace('-', "+").replace('_', "/"));
     standard

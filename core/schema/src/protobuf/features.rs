@@ -1,8 +1,10 @@
-//! The features of an edition that decide how a field is written. A file sets them for all fields, and a field for itself.
+//! The Protobuf edition features that determine how a field is encoded. A file's options set them for all
+//! fields, and a field's own options override them.
 
 use super::ast::{Setting, Value};
 
-/// `None` where nothing is set.
+/// The values of the edition features that affect a field's encoding. A value is `None` if no option sets that
+/// feature.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Features {
     pub is_implicit: Option<bool>,
@@ -11,7 +13,7 @@ pub(super) struct Features {
 }
 
 impl Features {
-    /// The same, with what these options set.
+    /// Returns these features, overridden by the `features` options among `options`.
     pub(super) fn with(mut self, options: &[Setting]) -> Self {
         for option in options.iter().filter(|option| !option.is_custom && option.name == "features") {
             let Value::Map(entries) = option.whole_value() else { continue };
@@ -24,7 +26,7 @@ impl Features {
                     _ => {}
                 }
             }
-            // Only editions have features, and they pack unless told otherwise.
+            // Only editions have features, and editions pack repeated fields by default.
             self.is_packed.get_or_insert(true);
         }
         self

@@ -1,23 +1,29 @@
-//! Groups that the stored text shows as messages. Confluent's registry prints a descriptor so, and the GUID depends on that text.
+//! Support for proto2 groups that the stored text declares as message fields. Confluent's registry prints the
+//! groups of a descriptor that way, and the schema's GUID depends on that text.
 //!
-//! A group has other bytes than a message. Since the schema no longer tells, the JSON of a record does.
+//! Groups and messages have different wire encodings. Because the stored schema no longer distinguishes them, a
+//! record's JSON marks each group with the member `"@group":true`.
 
 use std::collections::BTreeSet;
 
 use super::ast::{FieldType, File, Syntax, TypeName, join};
 use super::types::{Field, MessageId, Type, Types};
 
-/// The member that is `true` in the JSON of such a group.
+/// The name of the JSON member that marks, with the value `true`, an object that is a group on the wire
+/// although the schema declares a message.
 pub(super) const MARK: &str = "@group";
 
-/// The field's type, if its values can have the mark.
+/// Returns the message type of `field` if the field's JSON values may carry the group marker. Returns `None`
+/// for non-message fields, delimited fields, maps and well-known types.
 pub(super) fn markable(types: &Types, field: &Field) -> Option<MessageId> {
     let Type::Message(id) = field.value_type else { return None };
     let message = types.message(id);
     (!field.is_delimited && !message.is_map_entry && message.well_known.is_none()).then_some(id)
 }
 
-/// The fields that look as a descriptor's groups do: each has the full name of a message beside it, and is named after that.
+/// Returns the full names of the fields that may have been groups in a descriptor. The type of such a field is
+/// the fully qualified name of a message nested in the same parent, and the field's name is that message's name
+/// in lower case.
 pub(super) fn possible(file: &File) -> Vec<String> {
     let mut found = Vec::new();
     if file.syntax == Some(Syntax::Proto3) {

@@ -1,6 +1,9 @@
-//! The message indexes before a record. They say which message of the file it is: its place among the
-//! top-level messages, then among the messages in that one, and so on. A count comes first, and all numbers are
-//! zigzag varints. A single zero stands for the first message.
+//! Reads and writes the message indexes that precede a Protobuf record and identify its message type. The first
+//! index is a position among the file's top-level messages, the second a position among that message's nested
+//! messages, and so on.
+//!
+//! The number of indexes comes first, and all numbers are zigzag varints. A single zero is shorthand for the
+//! file's first message.
 
 use super::ProtobufSchema;
 use super::types::{MessageId, Types};
@@ -10,7 +13,8 @@ use crate::{Undecodable, Unencodable};
 
 const NO_MESSAGE: &str = "the schema declares no message";
 
-/// The message that the indexes name, and the bytes behind them.
+/// Reads the message indexes at the start of `payload`. Returns the message type that they select, and the
+/// remaining bytes.
 pub(super) fn read<'a>(
     schema: &ProtobufSchema,
     payload: &'a [u8],
@@ -37,7 +41,8 @@ pub(super) fn read<'a>(
     Ok((message, reader.0))
 }
 
-/// The message with this name, and its indexes.
+/// Returns the message type called `name`, or the file's first message if `name` is `None`, together with its
+/// encoded message indexes.
 pub(super) fn write(
     schema: &ProtobufSchema,
     name: Option<&str>,
@@ -57,7 +62,8 @@ pub(super) fn write(
     Ok((message, writer.0))
 }
 
-/// Takes a full name, a name without the package, or the last part of a name if only one message has it.
+/// Looks up a message type and its indexes. `name` is a fully qualified name, a name without the package, or a
+/// simple name that only one message has.
 fn find(schema: &ProtobufSchema, name: &str) -> Result<(MessageId, Vec<usize>), Unencodable> {
     const LISTED_MAX: usize = 20;
     let mut all = Vec::new();

@@ -1,7 +1,9 @@
-//! Makes a layer of types from files: declares their names, and then resolves the types of their fields.
+//! Links parsed files into one layer of the type table: first declares the names of all types, and then
+//! resolves the types of their fields.
 //!
-//! Like Confluent's registry, it finds a type in every reference and built-in file, imported or not, and lets
-//! an import be missing as long as no field needs it. It refuses what would make a record ambiguous.
+//! Like Confluent's registry, the linker finds a type in any reference or built-in file, even one that is not
+//! imported, and tolerates a missing import if no field needs it. It rejects declarations that would make a
+//! record ambiguous.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +16,8 @@ use super::well_known::WellKnown;
 use super::wire::WireType;
 use crate::limits::Budget;
 
-/// Adds files to a layer. A mistake comes with the place of its file in `files`.
+/// Adds the types of `files` to the top layer of `types`. An error includes the index in `files` of the file
+/// that caused it.
 pub(super) fn link(mut types: Types, files: &[(&str, &File)]) -> Result<Types, (usize, Mistake)> {
     let mut budget = Budget::default();
     let mut declared = Vec::new();
@@ -34,7 +37,7 @@ pub(super) fn link(mut types: Types, files: &[(&str, &File)]) -> Result<Types, (
         let message = &types.messages[place];
         if message.is_map_entry && types.map_entry(message.fields[1].value_type).is_some() {
             let file =
-                files.iter().position(|(name, _)| **name == *message.name.file).expect("it has a file");
+                files.iter().position(|(name, _)| **name == *message.name.file).expect("the message is declared in one of the linked files");
             return Err((
                 file,
                 Mistake::new(format!("the value of the map entry `{}` is a map entry", message.name.full)),
@@ -45,14 +48,15 @@ pub(super) fn link(mut types: Types, files: &[(&str, &File)]) -> Result<Types, (
     Ok(types)
 }
 
+/// Adds the types of one file to a layer of the type table.
 struct Linker<'a> {
     types: &'a mut Types,
     budget: &'a mut Budget,
     file: &'a File,
     file_name: Arc<str>,
-    /// Those of the file.
+    /// The edition features that the file's options set.
     features: Features,
-    /// The full names of the types that this file has declared so far.
+    /// The fully qualified names of the types that this file has declared so far, for detecting duplicates.
     declared: BTreeSet<String>,
 }
 
@@ -65,7 +69,7 @@ impl<'a> Linker<'a> {
     fn name(&mut self, scope: &str, name: &str, at: usize) -> Result<Name, Mistake> {
         let full = join(scope, name);
         check_length(&full, at)?;
-        // A short declaration can have a long full name, which takes memory.
+        // A short declaration can have a long fully qualified name, so charge the budget for the name's memory.
         self.budget.spend(8 + full.len() / 8)?;
         Ok(Name { full, package_length: self.file.package.len(), file: self.file_name.clone() })
     }
@@ -179,7 +183,8 @@ impl<'a> Linker<'a> {
         Ok(())
     }
 
-    /// The fields of a message, each given with the place of its oneof.
+    /// Links the fields of a message and returns them sorted by number. Each of `members` comes with the index
+    /// of its oneof, if any. Fails if two fields have the same number or name.
     fn fields(
         &mut self,
         scope: &str,

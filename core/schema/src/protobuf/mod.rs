@@ -1,4 +1,5 @@
-//! Protobuf. Texts and verdicts are those of Confluent's registry 8.3.
+//! Protobuf support for the schema registry. Stored texts and compatibility verdicts match those of Confluent
+//! Schema Registry 8.3.
 //!
 //! ```text
 //! text --parse--------> ast::File --print--> stored text
@@ -8,9 +9,10 @@
 //!                      types::Types --> compare, warnings, decode, encode
 //! ```
 //!
-//! The parser is our own, because the Rust crates follow `protoc`. They lose the spelling that the stored text
-//! keeps, and refuse schemas that Confluent has registered: those with an option whose declaration is missing,
-//! with an unused import that has no reference, or with a normalised enum that begins below zero.
+//! This module has its own parser, because the existing Rust crates follow `protoc`. They discard the original
+//! spelling, which the stored text preserves. They also reject schemas that Confluent accepts: schemas with an
+//! undeclared option, with an unused import that has no reference, or with a normalised enum whose first value
+//! is negative.
 
 mod ast;
 mod builtin;
@@ -48,22 +50,23 @@ use self::types::{MessageId, Types};
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{Direction, Finding, Invalid, Position, Source, Undecodable, Unencodable};
 
-/// How deeply packages, messages and the values of options nest. `protoc` stops at 31 messages.
+/// The maximum nesting depth of packages, messages and option values. `protoc` allows only 31 nested messages.
 const NESTING_MAX: usize = 64;
-/// The length of a name with its package.
+/// The maximum length of a fully qualified name, in bytes.
 const NAME_BYTES_MAX: usize = 1024;
-/// How deeply the messages of a record nest. Protobuf's own libraries have the same limit.
+/// The maximum nesting depth of the messages in a record. Protobuf's own libraries have the same limit.
 const RECORD_DEPTH_MAX: usize = 100;
 
 const EMPTY: &str = "the schema is empty";
 
-/// A parsed Protobuf schema. [`Schema`](crate::Schema) describes the methods.
+/// A parsed Protobuf schema. [`Schema`](crate::Schema) documents the methods in more detail.
 pub struct ProtobufSchema {
     text: String,
     package: String,
-    /// The top layer has the types of this schema's own file.
+    /// The schema's linked types. The top layer contains the types that the schema's own file declares.
     types: Types,
-    /// The file whose messages the records name by index, if that is not the schema's own.
+    /// The name of the imported file to which the message indexes of records refer, if the schema only
+    /// re-exports that file with `import public`. `None` if the indexes refer to the schema's own file.
     wrapped: Option<String>,
 }
 
@@ -73,15 +76,18 @@ impl fmt::Debug for ProtobufSchema {
     }
 }
 
-/// The name of the schema's own file among those that it imports.
+/// The file name under which the type table lists the schema's own file, as opposed to the files that it
+/// imports.
 const OWN_FILE: &str = "";
 
 impl ProtobufSchema {
-    /// Parses a `.proto` text, or a `FileDescriptorProto` in Base64. References go by the names of imports.
+    /// Parses a `.proto` text or a Base64-encoded `FileDescriptorProto`. The name of each reference is the path
+    /// under which files import it.
     pub fn parse(text: &str, references: &[Source<'_>]) -> Result<ProtobufSchema, Invalid> {
         let document = Document::read(text)?;
         let stored = print::print(&document.file).map_err(|mistake| document.invalid(mistake))?;
-        // A registry must be able to read what it stores, and printing can make an option one level deeper.
+        // The registry must be able to parse the text that it stores, and printing can nest an option one level
+        // deeper.
         if stored != text {
             parse::parse(&stored).map_err(|mistake| Invalid::new(mistake.message))?;
         }
@@ -89,7 +95,7 @@ impl ProtobufSchema {
     }
 
     fn link(document: &Document<'_>, text: String, below: Arc<Types>) -> Result<ProtobufSchema, Invalid> {
-        // Nothing is left of a file with only comments, and an empty text could not be parsed again.
+        // A file that contains only comments prints as an empty text, which could not be parsed again.
         if text.is_empty() {
             return Err(Invalid::new(EMPTY));
         }
@@ -99,33 +105,37 @@ impl ProtobufSchema {
         Ok(ProtobufSchema { text, package: file.package.clone(), types, wrapped: wrapped_file(file) })
     }
 
-    /// The syntax tree is seldom needed and larger than the text, so a schema does not keep it.
+    /// Parses the stored text into a syntax tree. The schema does not cache the tree, which is seldom needed
+    /// and larger than the text.
     fn file(&self) -> File {
-        parse::parse(&self.text).expect("the stored text was parsed when the schema was made")
+        parse::parse(&self.text).expect("the stored text was parsed when the schema was created")
     }
 
     fn messages_of(&self, file: &str) -> &[MessageId] {
         self.types.file(file).unwrap_or_default()
     }
 
-    /// The messages that the first index of a record chooses from.
+    /// Returns the top-level messages among which the first message index of a record selects.
     fn record_messages(&self) -> &[MessageId] {
         self.messages_of(self.wrapped.as_deref().unwrap_or(OWN_FILE))
     }
 
-    /// The text as Confluent stores it.
+    /// Returns the schema's text as Confluent's registry stores it.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Spells out type names, and sorts fields, options and imports.
+    /// Returns the normalised schema: type names are fully qualified, and fields, options and imports are
+    /// sorted.
     ///
-    /// As in Confluent, `default` and `json_name` are sorted among a field's options, although `parse` puts them
-    /// last. So the normal text is not always the text that parsing it gives.
+    /// As in Confluent's registry, normalising sorts `default` and `json_name` among a field's other options,
+    /// whereas `parse` puts them last. Parsing a normalised text therefore does not always reproduce that text.
     pub fn normalized(&self) -> Result<ProtobufSchema, Invalid> {
         self.normalized_with(Groups::Ignored)
     }
 
+    /// Returns the normalised text that earlier releases stored, which counted groups as fields of a oneof.
+    /// Returns `None` if that text cannot differ from the current one, or if normalising fails.
     pub(crate) fn former_normal_text(&self) -> Option<String> {
         let may_differ = self.text.contains(" oneof ") && self.text.contains(" group ");
         if may_differ { Some(self.normalized_with(Groups::Counted).ok()?.text) } else { None }
@@ -137,31 +147,34 @@ impl ProtobufSchema {
         normalize::normalize(&mut file, &self.types, groups).map_err(invalid)?;
         let text = print::print(&file).map_err(invalid)?;
         let document = Document { file: parse::parse(&text).map_err(invalid)?, text: None };
-        let below = self.types.below.clone().expect("the built-in types lie below every schema");
+        let below = self.types.below.clone().expect("every schema has the built-in types as a lower layer");
         ProtobufSchema::link(&document, text, below)
     }
 
-    /// The `FileDescriptorProto` in Base64.
+    /// Returns the schema as a Base64-encoded `FileDescriptorProto`.
     pub fn serialized(&self) -> String {
         STANDARD.encode(descriptor::write(&self.file(), &self.types))
     }
 
-    /// The stored text, which has a line for each field.
+    /// Returns the schema's text for display. This is the stored text, which already has one line per field.
     pub fn pretty(&self) -> String {
         self.text.clone()
     }
 
-    /// Why this schema cannot read the records of `writer`.
+    /// Returns the reasons why this schema cannot read records that were written with `writer`. An empty list
+    /// means that it can.
     pub fn compare(&self, writer: &ProtobufSchema, direction: Direction) -> Vec<Finding> {
         compare::findings(self, writer, direction)
     }
 
-    /// The changes from `earlier` that the rules allow, but that spoil data.
+    /// Returns the changes from `earlier` that the compatibility rules allow, but that lose data or change its
+    /// meaning.
     pub fn warnings(&self, earlier: &ProtobufSchema) -> Vec<Finding> {
         warnings::findings(earlier, self)
     }
 
-    /// Turns message indexes and a message into one line of JSON.
+    /// Decodes a record's payload, which consists of message indexes and a Protobuf message, into one line of
+    /// JSON.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         let (message, bytes) = indexes::read(self, payload)?;
         decode::decode(&self.types, message, bytes, decode::Dialect::Sparse)
@@ -181,6 +194,8 @@ impl ProtobufSchema {
         Some(self.types.message(*self.record_messages().first()?).name.full.clone())
     }
 
+    /// Returns the full name of the message type that the payload's indexes select. Returns `None` if that is
+    /// the file's first message, or if the indexes are invalid.
     pub(crate) fn other_message(&self, payload: &[u8]) -> Option<&str> {
         let (message, _) = indexes::read(self, payload).ok()?;
         (self.record_messages().first() != Some(&message))
@@ -191,7 +206,8 @@ impl ProtobufSchema {
         groups::possible(&self.file())
     }
 
-    /// Turns JSON into message indexes and a message. Without a name, it is the file's first message.
+    /// Encodes JSON as a record's payload, which consists of message indexes and a Protobuf message. `message`
+    /// names the message type; the default is the file's first message.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
         let (message, mut payload) = indexes::write(self, message)?;
         payload.append(&mut encode::encode(&self.types, message, json)?);
@@ -199,7 +215,7 @@ impl ProtobufSchema {
     }
 }
 
-/// The files that a schema imports, each once, without the built-in ones.
+/// Returns the paths of the files that a schema imports, without duplicates and without the built-in files.
 pub fn imports(text: &str) -> Result<Vec<String>, Invalid> {
     crate::limits::check_sizes(text, &[])?;
     let mut seen = BTreeSet::new();
@@ -207,16 +223,18 @@ pub fn imports(text: &str) -> Result<Vec<String>, Invalid> {
     Ok(paths.filter(|path| builtin::types().file(path).is_none() && seen.insert(path.clone())).collect())
 }
 
-/// A file, and the text into which its offsets point.
+/// A parsed `.proto` file, together with the source text to which the file's byte offsets refer.
 struct Document<'a> {
     file: File,
-    /// `None` if the user has not written the text.
+    /// The source text as the user wrote it. `None` if the file comes from a descriptor or from normalisation,
+    /// in which case errors have no line and column.
     text: Option<&'a str>,
 }
 
 impl<'a> Document<'a> {
     fn read(text: &'a str) -> Result<Self, Invalid> {
-        // Every statement of a text has a sign that Base64 lacks.
+        // Every `.proto` statement contains a character that is not in the Base64 alphabet, so valid Base64 is
+        // a descriptor.
         let Ok(bytes) = STANDARD_NO_PAD.decode(text.trim().trim_end_matches('=')) else {
             let file = parse::parse(text).map_err(|mistake| locate(mistake, Some(text)))?;
             return Ok(Self { file, text: Some(text) });
@@ -257,7 +275,8 @@ fn link_references(references: &[Source<'_>]) -> Result<Arc<Types>, Invalid> {
     }
 }
 
-/// A file that has nothing but one public import stands for the imported file.
+/// Returns the path of the imported file if `file` declares nothing and has a single, public import. Such a
+/// file is an alias for the imported file.
 fn wrapped_file(file: &File) -> Option<String> {
     let is_empty = file.messages.is_empty()
         && file.enums.is_empty()
@@ -273,7 +292,7 @@ fn too_large() -> Mistake {
     Mistake::new(format!("the stored text would have more than {SCHEMA_BYTES_MAX} bytes"))
 }
 
-/// Puts a field's name or an index before the path of an error.
+/// Prepends `step`, a field name or an index such as `[0]`, to the field path of an error.
 fn prepend(path: &mut String, step: &str) {
     let dot = if path.is_empty() || path.starts_with('[') { "" } else { "." };
     *path = format!("{step}{dot}{path}");

@@ -1,6 +1,7 @@
-//! `normalize=true`: one spelling for all texts and descriptors of a schema. Names become full names, the
-//! entries of a descriptor become maps again, and what has no order is sorted. Messages keep their order,
-//! because records name them by their place.
+//! Implements `normalize=true`, which gives all texts and descriptors of one schema the same canonical text.
+//! Type names become fully qualified, a descriptor's map entry messages become `map` fields again, and
+//! declarations whose order is insignificant are sorted. Messages keep their order, because records refer to
+//! them by index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -13,16 +14,17 @@ use super::types::{Type, Types, search, search_steps};
 use super::{print, too_large};
 use crate::limits::{Budget, SCHEMA_BYTES_MAX};
 
-/// Whether groups count as the fields of a oneof, when empty oneofs are dropped and the others are sorted.
+/// Whether groups count as fields of a oneof when normalisation removes empty oneofs and sorts the remaining
+/// ones.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Groups {
-    /// As in Confluent's registry.
+    /// Groups do not count as fields of a oneof, as in Confluent's registry.
     Ignored,
-    /// As in our earlier releases.
+    /// Groups count as fields of a oneof, as in earlier releases of Highwater.
     Counted,
 }
 
-/// `types` are those that were linked from `file`.
+/// Rewrites `file` into its normalised form. `types` must be the result of linking `file`.
 pub(super) fn normalize(file: &mut File, types: &Types, groups: Groups) -> Result<(), Mistake> {
     let mut normalizer = Normalizer { types, groups, written: 0, budget: Budget::default() };
     let scope = file.package.clone();
@@ -48,7 +50,8 @@ pub(super) fn normalize(file: &mut File, types: &Types, groups: Groups) -> Resul
 struct Normalizer<'a> {
     types: &'a Types,
     groups: Groups,
-    /// The bytes of the names and numbers written so far. They can be far longer than those that they replace.
+    /// The total length of the names, numbers and copied options generated so far. It is checked against the
+    /// schema size limit, because the generated text can be far longer than the text that it replaces.
     written: usize,
     budget: Budget,
 }
@@ -114,7 +117,7 @@ impl Normalizer<'_> {
         for mut statement in take(&mut message.extensions) {
             self.options(scope, &mut statement.options)?;
             for range in statement.ranges {
-                // Each range gets its own copy of the options.
+                // Each range gets its own copy of the options, so every copy counts towards the size limit.
                 self.counted(print::options(&statement.options))?;
                 let ranges = vec![Range::new(range.first, range.last())];
                 message.extensions.push(Extensions { ranges, options: statement.options.clone() });
@@ -125,7 +128,8 @@ impl Normalizer<'_> {
         self.declared_types(scope, &mut message.messages, &mut message.enums)
     }
 
-    /// Joins the blocks that extend the same message.
+    /// Merges the `extend` blocks that extend the same message, removes empty blocks, and normalises the
+    /// fields.
     fn extends(&mut self, scope: &str, extends: &mut Vec<Extend>) -> Result<(), Mistake> {
         let mut places = BTreeMap::new();
         for mut extend in take(extends).into_iter().filter(|extend| !extend.fields.is_empty()) {
@@ -163,7 +167,8 @@ impl Normalizer<'_> {
         Ok(())
     }
 
-    /// The full name of an extension, and whether it is repeated.
+    /// Resolves the extension `name` in `scope`. Returns its fully qualified name and whether it is repeated,
+    /// or `None` if it is not declared.
     fn extension(&mut self, scope: &str, name: &str) -> Result<Option<(String, bool)>, Mistake> {
         self.budget.spend(search_steps(scope, name))?;
         Ok(search(scope, name, |full_name| {
@@ -172,8 +177,8 @@ impl Normalizer<'_> {
         }))
     }
 
-    /// Sorts options by name. A custom option whose declaration is known gets its full name, and its parts
-    /// become one value.
+    /// Sorts options by name and normalises their values. A custom option whose declaration is known gets its
+    /// fully qualified name and, unless it is repeated, its assignments are merged into one value.
     fn options(&mut self, scope: &str, options: &mut Vec<Setting>) -> Result<(), Mistake> {
         let mut by_name: BTreeMap<String, Vec<Setting>> = BTreeMap::new();
         let mut single = BTreeSet::new();
@@ -199,7 +204,7 @@ impl Normalizer<'_> {
         }
         for option in options {
             match &mut option.value {
-                // This list keeps its brackets even around one item.
+                // A list that is the option's top-level value keeps its brackets, even around a single item.
                 Value::List(items) => items.iter_mut().try_for_each(|item| self.value(scope, item))?,
                 value => self.value(scope, value)?,
             }
@@ -243,10 +248,10 @@ impl Normalizer<'_> {
     }
 }
 
-/// Makes one option of several with the same name. Messages add up, and any other value replaces what came
-/// before it.
+/// Merges several assignments of the same option into one. Message values are combined, and any other value
+/// replaces the earlier assignments.
 fn merge(mut mentions: Vec<Setting>) -> Setting {
-    let mut merged = mentions.pop().expect("the name comes from a mention");
+    let mut merged = mentions.pop().expect("the option has at least one assignment");
     let Value::Map(last) = &mut merged.value else { return merged };
     let mut maps = vec![take(last)];
     while let Some(Setting { value: Value::Map(entries), .. }) = mentions.pop() {
@@ -269,7 +274,8 @@ fn merge(mut mentions: Vec<Setting>) -> Setting {
     merged
 }
 
-/// Gives each range and name a statement of its own: the ranges first, by number.
+/// Splits `reserved` statements so that each contains one range or name, and sorts them: first the ranges by
+/// number, then the names.
 fn sort_reserved(statements: &mut Vec<Vec<Reserved>>) {
     let mut all: Vec<_> = take(statements).into_iter().flatten().collect();
     all.sort_by_cached_key(|reserved| match reserved {
@@ -282,8 +288,8 @@ fn sort_reserved(statements: &mut Vec<Vec<Reserved>>) {
     }));
 }
 
-/// A number as Java's `DecimalFormat` prints it for Confluent: without an exponent, and with at most three
-/// digits behind the point.
+/// Formats a numeric literal as Confluent does with Java's `DecimalFormat`: without an exponent, and with at
+/// most three decimal places. Returns `None` if `literal` is not a finite number.
 fn decimal(word: &str) -> Option<String> {
     let (sign, digits) = word.strip_prefix('-').map_or(("", word), |digits| ("-", digits));
     if !digits.starts_with(|first: char| first.is_ascii_digit()) {
@@ -298,7 +304,8 @@ fn decimal(word: &str) -> Option<String> {
     }
     let digits = digits.strip_suffix(['f', 'F']).unwrap_or(digits);
     let mut number = digits.parse::<f64>().ok().filter(|number| number.is_finite())?;
-    // Java takes a float where that has the same digits, and then prints the digits of its exact value.
+    // Java parses the number as a float if the float has the same digits, and then prints the float's exact
+    // value.
     let float = number as f32;
     if float.to_string() == number.to_string() {
         number = float.into();

@@ -1,4 +1,5 @@
-//! The grammar of `.proto` files. It takes what Confluent's registry takes, which is more than `protoc` does.
+//! A recursive-descent parser for `.proto` files. It accepts the same syntax as Confluent's registry, which is
+//! more lenient than `protoc`.
 
 use super::NESTING_MAX;
 use super::ast::{
@@ -20,7 +21,7 @@ struct Parser<'a> {
     is_proto3: bool,
 }
 
-/// Where a field stands. That decides which labels and types it may have.
+/// The kind of block in which a field is declared. It determines which labels and types the field may have.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
     Message,
@@ -58,13 +59,15 @@ impl Parser<'_> {
         Ok(file)
     }
 
-    /// Passes the keyword by which the caller has recognised a statement.
+    /// Consumes `keyword`, which the caller has already peeked to recognise the statement. Panics if the next
+    /// token is different.
     fn keyword(&mut self, keyword: &str) {
         let is_there = self.scanner.take_word(keyword);
         assert!(is_there, "the caller has seen `{keyword}`");
     }
 
-    /// Passes empty statements, and tells whether the block has another statement or has ended.
+    /// Skips empty statements inside a block. Returns `true` if another statement follows, or consumes the
+    /// closing brace and returns `false`.
     fn block_continues(&mut self) -> Result<bool, Mistake> {
         while self.scanner.take(';') {}
         if self.scanner.peek().is_none() {
@@ -165,7 +168,8 @@ impl Parser<'_> {
         let at = self.scanner.offset();
         let extendee = self.scanner.dotted_name("the name of a message")?;
         let mut fields = self.fields(Place::Extend)?;
-        // Confluent takes a group here, and leaves it out of the stored text. Records show it by its number.
+        // Confluent accepts a group here, but omits it from the stored text. Decoded records then show the
+        // group as an unknown field.
         fields.retain(|field| !field.is_group());
         Ok(Extend { extendee, at, fields })
     }
@@ -360,8 +364,8 @@ impl Parser<'_> {
     }
 }
 
-/// Moves `default` and `json_name` to the end, where the stored text has them. The field's type decides
-/// whether its default has quotes.
+/// Moves the options `default` and `json_name` to the end, where the stored text has them. The field's type
+/// determines whether the default value is quoted.
 pub(super) fn order_field_options(mut options: Vec<Setting>, field_type: &FieldType) -> Vec<Setting> {
     let has_text = matches!(field_type, FieldType::Single(TypeName::Scalar(Scalar::String | Scalar::Bytes)));
     for name in ["default", "json_name"] {

@@ -1,5 +1,5 @@
-//! The stored text of a file. Every space is where Confluent's registry has it, because the GUID is a hash of
-//! this text.
+//! Prints a syntax tree as the schema's stored text. The output matches Confluent's registry byte for byte,
+//! including whitespace, because the schema's GUID is a hash of this text.
 
 use super::ast::{
     Enum, Extend, Field, FieldType, File, ImportKind, Message, Method, Mistake, NUMBER_MAX, Oneof, Range,
@@ -14,7 +14,8 @@ pub(super) fn print(file: &File) -> Result<String, Mistake> {
     if printer.is_full() { Err(too_large()) } else { Ok(printer.text) }
 }
 
-/// Options as they stand behind a field.
+/// Returns the text that follows a field with these options: the options in brackets, and the closing
+/// semicolon.
 pub(super) fn options(options: &[Setting]) -> String {
     let mut printer = Printer { text: String::new(), depth: 0 };
     printer.end_with_options(options);
@@ -27,12 +28,14 @@ struct Printer {
 }
 
 impl Printer {
-    /// Indentation can make the stored text many times as long as what was sent.
+    /// Returns whether the output exceeds the schema size limit. Indentation can make the stored text many
+    /// times as long as the submitted text.
     fn is_full(&self) -> bool {
         self.text.len() > SCHEMA_BYTES_MAX
     }
 
-    /// Adds to the line, which is indented first if it is new.
+    /// Appends `parts` to the current line, and indents the line first if it is new. Does nothing once the
+    /// output exceeds the size limit.
     fn put(&mut self, parts: &[&str]) {
         if self.is_full() {
             return;
@@ -43,8 +46,9 @@ impl Printer {
         self.text.extend(parts.iter().copied());
     }
 
-    /// Prints one kind of a block's members behind a line break. For the first kind that break ends the line
-    /// of the brace. For the others it is an empty line, which has the indentation of the brace.
+    /// Prints a line break and then one kind of a block's members, such as its fields, unless there are none.
+    /// For the block's first section, the break ends the line of the opening brace. For later sections, it
+    /// produces a blank line that is indented like the brace.
     fn section<T>(&mut self, members: &[T], print: fn(&mut Self, &T)) {
         if !members.is_empty() {
             self.put(&["\n"]);
@@ -157,7 +161,8 @@ impl Printer {
         self.put(&["}\n"]);
     }
 
-    /// Unlike a message, an enum has no empty lines between its kinds of members.
+    /// Prints an enum. Unlike a message, an enum has no blank lines between its reserved statements, options
+    /// and values.
     fn enumeration(&mut self, enumeration: &Enum) {
         let Enum { name, reserved, options, values, .. } = enumeration;
         let is_empty = reserved.is_empty() && options.is_empty() && values.is_empty();
@@ -233,7 +238,8 @@ impl Printer {
         }
     }
 
-    /// A list in brackets whose only item stays on the line.
+    /// Prints a list in brackets. A single item stays on the current line; otherwise each item gets its own
+    /// line.
     fn short_list<T>(&mut self, items: &[T], print: fn(&mut Self, &T)) {
         if let [only] = items {
             self.put(&["["]);
@@ -261,7 +267,7 @@ enum Declared<'a> {
     Enum(&'a Enum),
 }
 
-/// Messages and enums share a section, messages first.
+/// Returns the messages followed by the enums, which the stored text prints in one section.
 fn types<'a>(messages: &'a [Message], enums: &'a [Enum]) -> Vec<Declared<'a>> {
     messages.iter().map(Declared::Message).chain(enums.iter().map(Declared::Enum)).collect()
 }

@@ -1,11 +1,12 @@
-//! Other texts of one schema: without extensions, and with other tags.
+//! Produces modified texts of a Protobuf schema: one without extensions and custom options, and one with edited
+//! Confluent tags.
 
 use super::ast::{Enum, Field, File, Message, Setting, Value, join};
 use super::{ProtobufSchema, print};
 use crate::tags::Visit;
 use crate::{Entity, Invalid};
 
-/// The member of Confluent's options that holds tags.
+/// The field of Confluent's `message_meta` and `field_meta` options that contains the tags.
 const TAGS: &str = "tags";
 
 impl ProtobufSchema {
@@ -57,7 +58,7 @@ fn strip_types(messages: &mut [Message], enums: &mut [Enum]) {
     }
 }
 
-/// Confluent's own options stay, because its clients have them built in.
+/// Removes custom options, except for Confluent's own, which are built into Confluent's clients.
 fn strip_options(options: &mut Vec<Setting>) {
     options.retain(|option| !option.is_custom || option.name.starts_with("confluent."));
 }
@@ -74,7 +75,8 @@ fn visit_messages(messages: &mut [Message], scope: &str, visit: &mut Visit<'_>) 
     Ok(())
 }
 
-/// The option may be spread over several statements. A change joins them into one.
+/// Calls `visit` with the tags in the Confluent meta option of a message or field. The option can be spread
+/// over several assignments; if `visit` changes the tags, those are merged into one.
 fn visit_options(
     options: &mut Vec<Setting>,
     entity: Entity,

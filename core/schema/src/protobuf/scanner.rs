@@ -1,4 +1,4 @@
-//! The words, strings and option values of a `.proto` file.
+//! The lexer for `.proto` files. The parser calls it to read words, names, numbers, strings and options.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,12 @@ use super::{NAME_BYTES_MAX, NESTING_MAX};
 
 pub(super) struct Scanner<'a> {
     text: &'a str,
-    /// The offset of the next token: the scanner has passed the spaces and comments before it.
+    /// The byte offset of the next token. The scanner has already skipped the whitespace and comments before
+    /// that token.
     at: usize,
 }
 
+/// Returns whether `byte` can be part of a word: a keyword, a dotted name or a number.
 pub(super) fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'+' | b'.')
 }
@@ -30,8 +32,8 @@ impl<'a> Scanner<'a> {
         &self.text[self.at..]
     }
 
-    /// Passes a token of this length, and the spaces and comments behind it. It stops before a comment that
-    /// never ends, which `expected` then names.
+    /// Skips a token of `length` bytes and the whitespace and comments after it. Stops before an unterminated
+    /// comment, which `expected` then reports.
     fn advance(&mut self, length: usize) {
         self.at += length;
         loop {
@@ -51,13 +53,15 @@ impl<'a> Scanner<'a> {
         self.rest().chars().next()
     }
 
-    /// The next word, which is empty if something else follows.
+    /// Returns the next word (a keyword, name or number) without consuming it. The result is empty if the next
+    /// token is not a word.
     pub(super) fn peek_word(&self) -> &'a str {
         let rest = self.rest();
         &rest[..rest.bytes().take_while(|&byte| is_word_byte(byte)).count()]
     }
 
-    /// The sign behind the next word. It tells a keyword from a name that is spelled like it.
+    /// Returns the first character of the token after the next word. The parser uses it to distinguish a
+    /// keyword from a name with the same spelling.
     pub(super) fn peek_behind_word(&self) -> Option<char> {
         let mut ahead = Self { text: self.text, at: self.at };
         ahead.advance(self.peek_word().len());
@@ -109,7 +113,8 @@ impl<'a> Scanner<'a> {
         Ok(word.to_owned())
     }
 
-    /// A name such as `.google.type.Date`. Formatters break long ones at a dot.
+    /// Reads a dotted name such as `.google.type.Date`. Allows whitespace around the dots, because formatters
+    /// wrap long names there.
     pub(super) fn dotted_name(&mut self, what: &str) -> Result<String, Mistake> {
         let start = self.at;
         let mut name = String::new();
@@ -130,7 +135,8 @@ impl<'a> Scanner<'a> {
         Ok(name)
     }
 
-    /// A leading zero does not make the number octal, because it does not in Confluent's registry.
+    /// Reads a decimal or hexadecimal integer. As in Confluent's registry, a leading zero does not make the
+    /// number octal.
     pub(super) fn integer(&mut self, what: &str) -> Result<i32, Mistake> {
         let word = self.peek_word();
         let number = match word.split_once(['x', 'X']) {
@@ -143,7 +149,7 @@ impl<'a> Scanner<'a> {
         Ok(number)
     }
 
-    /// A string, joined with those that follow it directly.
+    /// Reads a string literal, and concatenates it with the string literals that directly follow.
     pub(super) fn string(&mut self) -> Result<String, Mistake> {
         if !self.is_at_string() {
             return Err(self.expected("a string in quotes"));
@@ -165,7 +171,8 @@ impl<'a> Scanner<'a> {
         Ok(string)
     }
 
-    /// The options in brackets behind a field or a value, if there are any.
+    /// Reads the options in brackets after a field, enum value or extension range. Returns an empty list if no
+    /// bracket follows.
     pub(super) fn bracketed_options(&mut self) -> Result<Vec<Setting>, Mistake> {
         let mut options = Vec::new();
         if self.take('[') {
@@ -178,7 +185,8 @@ impl<'a> Scanner<'a> {
         Ok(options)
     }
 
-    /// `name = value`. Nobody asks whether the option exists: Confluent's registry does not either.
+    /// Reads an option assignment, `name = value`. Like Confluent's registry, does not check whether the option
+    /// is declared.
     pub(super) fn option(&mut self) -> Result<Setting, Mistake> {
         const WHAT: &str = "the name of an option";
         let is_custom = self.take('(');
@@ -237,7 +245,8 @@ impl<'a> Scanner<'a> {
         Ok(Value::Word(word.to_owned()))
     }
 
-    /// A message in Protobuf's text format. The values of a repeated key become one list.
+    /// Reads a message in Protobuf's text format, up to the `closing` delimiter. The values of a repeated key
+    /// are merged into one list.
     fn map(&mut self, closing: char, depth: usize) -> Result<Value, Mistake> {
         let mut entries: Vec<(String, Value)> = Vec::new();
         let mut places = BTreeMap::new();
@@ -285,8 +294,8 @@ pub(super) fn check_length(name: &str, at: usize) -> Result<(), Mistake> {
     Ok(())
 }
 
-/// Reads what follows a backslash. As in Confluent's registry, a number stands for a character and not for a
-/// byte, and an unknown escape for its letter.
+/// Reads the escape sequence after a backslash. As in Confluent's registry, a numeric escape denotes a
+/// character instead of a byte, and an unknown escape denotes the escaped character itself.
 fn unescape(letters: &mut std::str::Chars<'_>) -> Option<char> {
     let rest = letters.as_str();
     let (digits, radix, digits_max) = match rest.strip_prefix(['x', 'X']) {

@@ -1,7 +1,9 @@
-//! Messages and enums with all names resolved: what comparing and records work with.
+//! The linked form of a Protobuf schema: messages and enums with all type names resolved. Compatibility checks,
+//! decoding and encoding work on this form.
 //!
-//! Types lie in three layers: the built-in files, a schema's references, and the schema. A layer refers to
-//! itself and to those below it, and its names hide theirs.
+//! The type table has up to three layers: the built-in files, the schema's references, and the schema's own
+//! file. A layer can refer to its own types and to those of lower layers, and its names shadow those of lower
+//! layers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,10 +36,12 @@ impl Type {
     }
 }
 
+/// One layer of linked messages, enums and extensions. Lookups also search the lower layers.
 #[derive(Default)]
 pub(super) struct Types {
     pub below: Option<Arc<Types>>,
-    /// The ids of a layer continue those of the layer below.
+    /// The id of this layer's first message. The message ids and enum ids of a layer continue those of the
+    /// layer below.
     pub first_message: usize,
     pub first_enum: usize,
     pub messages: Vec<MessageType>,
@@ -45,19 +49,21 @@ pub(super) struct Types {
     pub by_name: BTreeMap<String, Type>,
     pub extensions: BTreeMap<(MessageId, i32), Field>,
     pub extensions_by_name: BTreeMap<String, (MessageId, i32)>,
-    /// The top-level messages of each file, by the name under which others import it.
+    /// The top-level messages of each file, keyed by the file's import path.
     pub files: BTreeMap<String, Vec<MessageId>>,
 }
 
 pub(super) struct MessageType {
     pub name: Name,
-    /// Ordered by number.
+    /// The message's fields, sorted by number.
     pub fields: Vec<Field>,
     pub oneofs: Vec<String>,
     pub reserved: Vec<Range>,
-    /// The messages that the text declares in this one. Records name them by their place in this list.
+    /// The messages that the source text declares inside this message. The message indexes of a record refer to
+    /// positions in this list.
     pub nested: Vec<MessageId>,
-    /// An entry has exactly two fields, the key and the value.
+    /// Whether this is the entry message of a map. An entry message has exactly two fields, the key and the
+    /// value.
     pub is_map_entry: bool,
     pub well_known: Option<WellKnown>,
 }
@@ -75,7 +81,8 @@ impl MessageType {
 
 pub(super) struct EnumType {
     pub name: Name,
-    /// Ordered by number. Of several names for a number, the first one is the enum's own.
+    /// The enum's numbers and constant names, sorted by number. If a number has several names, the first is the
+    /// canonical name and the others are aliases.
     pub values: Vec<(i32, String)>,
 }
 
@@ -93,38 +100,40 @@ impl EnumType {
 pub(super) struct Name {
     pub full: String,
     pub package_length: usize,
-    /// The name of the file that declares the type.
+    /// The import path of the file that declares the type.
     pub file: Arc<str>,
 }
 
 impl Name {
-    /// The name without the package.
+    /// Returns the type's name without the package, such as `Ride.Stop`.
     pub(super) fn local(&self) -> &str {
         self.full[self.package_length..].trim_start_matches('.')
     }
 
-    /// The name without the package and the enclosing messages.
+    /// Returns the type's name without the package and the enclosing messages, such as `Stop`.
     pub(super) fn simple(&self) -> &str {
         self.full.rsplit_once('.').map_or(&self.full, |(_, simple)| simple)
     }
 }
 
 pub(super) struct Field {
-    /// An extension has its full name in brackets, as in JSON.
+    /// The field's declared name. For an extension, this is the fully qualified name in brackets, as in JSON.
     pub name: String,
     pub json_name: String,
     pub number: i32,
-    /// As written, but a map is repeated.
+    /// The field's label as written in the source, except that a map field is `Repeated`.
     pub label: Option<Label>,
     pub value_type: Type,
-    /// The place in the message's `oneofs`.
+    /// The index of the field's oneof in the message's `oneofs`, or `None` if the field is not in a oneof.
     pub oneof: Option<usize>,
     pub default: Option<String>,
     pub is_group: bool,
-    /// Whether it is written as a group is. In an edition, any message can be.
+    /// Whether the field is encoded like a group, between start and end tags. In an edition, any message field
+    /// can use this encoding.
     pub is_delimited: bool,
     pub is_packed: bool,
-    /// Whether writers leave out a zero or an empty text, as they do for proto3's plain fields.
+    /// Whether writers omit the field when its value is zero or empty (implicit presence), as they do for
+    /// proto3 fields without a label.
     pub omits_zero: bool,
 }
 
@@ -153,12 +162,12 @@ impl Types {
     }
 
     pub(super) fn message(&self, id: MessageId) -> &MessageType {
-        let layer = self.layers().find(|layer| layer.first_message <= id.0).expect("ids begin with zero");
+        let layer = self.layers().find(|layer| layer.first_message <= id.0).expect("ids start at zero");
         &layer.messages[id.0 - layer.first_message]
     }
 
     pub(super) fn enumeration(&self, id: EnumId) -> &EnumType {
-        let layer = self.layers().find(|layer| layer.first_enum <= id.0).expect("ids begin with zero");
+        let layer = self.layers().find(|layer| layer.first_enum <= id.0).expect("ids start at zero");
         &layer.enums[id.0 - layer.first_enum]
     }
 
@@ -181,7 +190,8 @@ impl Types {
         }
     }
 
-    /// The message that the URL of an `Any` names. Nothing is fetched.
+    /// Returns the message type that the type URL of an `Any` names. Only the URL's last segment is used; the
+    /// URL is never fetched.
     pub(super) fn message_of_url(&self, url: &str) -> Option<MessageId> {
         self.message_named(url.rsplit_once('/').map_or(url, |(_, name)| name))
     }
@@ -194,7 +204,7 @@ impl Types {
         self.layers().find_map(|layer| layer.extensions.get(&(message, number)))
     }
 
-    /// The extension with this full name, and the message that it extends.
+    /// Looks up an extension by its fully qualified name. Returns the extended message and the extension field.
     pub(super) fn extension_named(&self, full_name: &str) -> Option<(MessageId, &Field)> {
         self.layers().find_map(|layer| {
             let key = layer.extensions_by_name.get(full_name)?;
@@ -202,19 +212,19 @@ impl Types {
         })
     }
 
-    /// The type that `name` means inside of the package or message `scope`.
+    /// Resolves the type name `name` as it is used inside `scope`, which is a package or a message.
     pub(super) fn resolve(&self, scope: &str, name: &str) -> Option<Type> {
         search(scope, name, |full_name| self.named(full_name))
     }
 
-    /// The key and the value, if this is the type of a map's entries.
+    /// Returns the key field and the value field if `value_type` is the entry message of a map.
     pub(super) fn map_entry(&self, of: Type) -> Option<(&Field, &Field)> {
         let Type::Message(id) = of else { return None };
         let entry = self.message(id);
         entry.is_map_entry.then(|| (&entry.fields[0], &entry.fields[1]))
     }
 
-    /// The type as a `.proto` file would name it.
+    /// Formats a type in `.proto` syntax, for use in findings.
     pub(super) fn describe(&self, of: Type) -> String {
         let plain = |of: Type| match of {
             Type::Scalar(scalar) => scalar.name(),
@@ -228,13 +238,15 @@ impl Types {
     }
 }
 
-/// What [`search`] costs at worst. Long names make each try dearer.
+/// Returns the worst-case cost of [`search_scopes`] in budget steps. Longer names make each lookup more
+/// expensive.
 pub(super) fn search_steps(scope: &str, name: &str) -> usize {
     let tries = if name.starts_with('.') { 1 } else { 1 + scope.split('.').count() };
     tries * (1 + (scope.len() + name.len()) / 128)
 }
 
-/// Tries `name` in `scope` and then in each scope around it. A leading dot means that the name is a full one.
+/// Calls `find` with `name` qualified by `scope` and then by each enclosing scope, and returns the first match.
+/// A name with a leading dot is already fully qualified.
 pub(super) fn search<T>(scope: &str, name: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
     if let Some(full_name) = name.strip_prefix('.') {
         return find(full_name);

@@ -1,4 +1,4 @@
-//! What the setting `validateFields` asks about a Protobuf schema.
+//! The Protobuf part of the checks that the registry setting `validateFields` enables.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,9 @@ impl ProtobufSchema {
         fields.map(|field| field.name.clone()).collect()
     }
 
-    /// Linking finds the types of all references. Clients find only those of the files that are imported.
+    /// Checks that the type of every field is declared in the schema's own file or in a file that it imports,
+    /// directly or through public imports. The linker finds types in all references, but clients find only
+    /// imported types.
     pub(crate) fn check_imports(&self, references: &[Source<'_>]) -> Result<(), Invalid> {
         let mut visible = BTreeSet::from([OWN_FILE.to_owned()]);
         let mut waiting = self.file().imports;

@@ -1,4 +1,5 @@
-//! Changes that the rules of compatibility allow, but that lose values or change their meaning.
+//! Finds the changes between two Protobuf schemas that the compatibility rules allow, but that lose values or
+//! change their meaning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,16 +21,17 @@ pub(super) fn findings(old: &ProtobufSchema, new: &ProtobufSchema) -> Vec<Findin
 struct Search<'a> {
     old: &'a Types,
     new: &'a Types,
-    /// In its pairs the old message comes first.
+    /// The traversal of message pairs. In each pair, the old schema's message is first and the new schema's
+    /// second.
     walk: Walk,
-    /// The pairs of enums that have been compared.
+    /// The pairs of an old and a new enum that have already been compared.
     enums: BTreeSet<(EnumId, EnumId)>,
 }
 
 impl Search<'_> {
     fn run(&mut self, old: &[MessageId], new: &[MessageId]) -> Result<(), Exhausted> {
         self.declared_messages(old, new)?;
-        // The enums at the top of a file may be meant for the files that import it.
+        // Compare all enums that the file declares, even unused ones: files that import this file may use them.
         for (place, enumeration) in self.new.enums.iter().enumerate() {
             if let Some(Type::Enum(old)) = self.old.by_name.get(&enumeration.name.full) {
                 self.enumeration(*old, EnumId(self.new.first_enum + place))?;
@@ -48,7 +50,7 @@ impl Search<'_> {
 
     fn declared_messages(&mut self, old: &[MessageId], new: &[MessageId]) -> Result<(), Exhausted> {
         self.walk.budget.spend(1 + old.len() + new.len())?;
-        // Only a descriptor declares the entries of maps, so they do not count as neighbours.
+        // Only descriptors declare map entry messages, so exclude those when numbering the messages.
         let old = old.iter().filter(|id| !self.old.message(**id).is_map_entry).enumerate();
         let old: BTreeMap<_, _> =
             old.map(|(index, id)| (self.old.message(*id).name.simple(), (index, *id))).collect();
@@ -123,7 +125,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// `is_compared` says whether the verdict looks at this field. What it refuses needs no warning.
+    /// Reports the harmful changes between two versions of a field. `is_checked_by_rules` is `true` if the
+    /// compatibility check also examines this field; changes which that check rejects then need no warning.
     fn field(&mut self, path: &str, old: &Field, new: &Field, is_compared: bool) -> Result<(), Exhausted> {
         let change = type_change((self.old, old.value_type), (self.new, new.value_type));
         let is_map = self.new.map_entry(new.value_type).is_some();
@@ -201,7 +204,7 @@ impl Search<'_> {
         self.walk.report(code, path, format!("the field `{path}` {problem}"), cure);
     }
 
-    /// Compares two types that read each other's bytes.
+    /// Compares two wire-compatible field types, and warns if old values can be lost or misread.
     fn values(&mut self, path: &str, field: &Field, old: Type, new: Type) -> Result<(), Exhausted> {
         let (code, effect) = match (old, new) {
             (Type::Message(old), Type::Message(new)) => {
@@ -231,7 +234,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// The least and the greatest value that old writers could write.
+    /// Returns the minimum and maximum value that a writer with the old schema could write for `value_type`, or
+    /// `None` if the type is not an integer, boolean or enum.
     fn written_bounds(&self, of: Type) -> Option<(i128, i128)> {
         let Type::Enum(id) = of else { return bounds(of) };
         let values = &self.old.enumeration(id).values;
@@ -256,7 +260,7 @@ impl Search<'_> {
                     ),
                     format!("keep the number {number}"),
                 ),
-                // Another name of the same number has stayed.
+                // Only an alias was removed; the number keeps its canonical name.
                 (None, Some(other)) if old.name_of(*number) == Some(other) => continue,
                 (None, Some(other)) => (
                     "ENUM_CONST_CHANGED",
@@ -275,7 +279,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Fields of different oneofs could be set together.
+    /// Warns about each new oneof that combines fields of several old oneofs, because old records can have more
+    /// than one of those fields set.
     fn joined_oneofs(&mut self, old: &MessageType, new: &MessageType) {
         let mut origins: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for field in &new.fields {

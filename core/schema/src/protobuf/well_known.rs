@@ -1,4 +1,5 @@
-//! Google's types that have a form of their own in JSON.
+//! Protobuf's well-known types that have a special JSON representation, with the formatting and parsing of
+//! timestamps, durations and field masks.
 
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
@@ -13,13 +14,15 @@ pub(super) enum WellKnown {
     Timestamp,
     Duration,
     FieldMask,
-    /// Any JSON value.
+    /// `google.protobuf.Value`, which represents an arbitrary JSON value.
     Value,
-    /// `Struct`, `ListValue` and the wrappers of scalars, which look like their only field.
+    /// `Struct`, `ListValue` and the scalar wrappers such as `Int32Value`. Their JSON representation is that of
+    /// their only field.
     Wrapper,
 }
 
-/// Each type with its fields, which are numbered from 1.
+/// The name, the expected field types and the kind of each well-known type. The fields are numbered
+/// consecutively from 1.
 const SHAPES: [(&str, &str, WellKnown); 16] = [
     ("Any", "string; bytes", WellKnown::Any),
     ("Timestamp", "int64; int32", WellKnown::Timestamp),
@@ -41,7 +44,8 @@ const SHAPES: [(&str, &str, WellKnown); 16] = [
 const PACKAGE: &str = "google.protobuf.";
 
 impl WellKnown {
-    /// A reference may declare these types anew. They keep their form in JSON if they keep their fields.
+    /// Returns the well-known type that `message` is, if any. A schema reference may redeclare a well-known
+    /// type; the type keeps its special JSON representation only if its fields are unchanged.
     pub(super) fn of(types: &Types, message: &MessageType) -> Option<Self> {
         let name = message.name.full.strip_prefix(PACKAGE)?;
         let (_, shape, well_known) = SHAPES.iter().find(|shape| shape.0 == name)?;
@@ -57,7 +61,8 @@ impl WellKnown {
     }
 }
 
-/// Whether JSON's `null` is a value of this type. For other types it means that a field is not set.
+/// Returns whether JSON's `null` is a value of `value_type`, which is the case for `google.protobuf.NullValue`
+/// and `google.protobuf.Value`. For other types, `null` means that the field is not set.
 pub(super) fn holds_null(types: &Types, of: Type) -> bool {
     match of {
         Type::Scalar(_) => false,
@@ -68,9 +73,9 @@ pub(super) fn holds_null(types: &Types, of: Type) -> bool {
 
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
 const NANOS_MAX: i32 = 999_999_999;
-/// From the year 1 to the year 9999.
+/// The valid seconds of a `Timestamp`, counted from the Unix epoch: from the year 1 to the year 9999.
 const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
-/// 10,000 years.
+/// The maximum magnitude of a `Duration`'s seconds, which is 10,000 years.
 const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 
 pub(super) fn format_timestamp(seconds: i64, nanos: i32) -> Option<String> {
@@ -113,13 +118,15 @@ pub(super) fn parse_duration(text: &str) -> Option<(i64, i32)> {
     Some((i64::from(sign) * seconds as i64, sign * nanos))
 }
 
-/// None, three, six or nine digits.
+/// Formats nanoseconds as a decimal point followed by three, six or nine digits. Returns an empty string for
+/// zero.
 fn fraction(nanos: u32) -> String {
     let digits = format!(".{nanos:09}");
     if nanos == 0 { String::new() } else { digits.trim_end_matches("000").to_owned() }
 }
 
-/// A path of a field mask as JSON has it, unless that would not turn back into the path.
+/// Converts a field mask path to its camel-case JSON form. Returns `None` if parsing that form would not
+/// reproduce the path.
 pub(super) fn format_mask_path(path: &str) -> Option<String> {
     let camel = camel_case(path);
     (!path.is_empty() && !path.contains(',') && parse_mask_path(&camel) == path).then_some(camel)

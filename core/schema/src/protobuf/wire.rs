@@ -1,21 +1,22 @@
-//! Protobuf's binary format without a schema: numbered fields of five wire types.
+//! Reads and writes Protobuf's binary wire format without a schema: a message is a sequence of numbered fields,
+//! each with one of five wire types.
 
 use std::fmt;
 
 use super::ast::NUMBER_MAX;
 
-/// How many groups may stand directly inside each other. A group has no length, so a reader passes over its
-/// bytes once for each group around them.
+/// The maximum depth of groups that are nested directly in each other. A group has no length prefix, so the
+/// reader scans a group's bytes once for each enclosing group.
 const GROUP_DEPTH_MAX: usize = 8;
 
-/// The value of a field as it stands on the wire.
+/// The value of a field in its wire representation, not yet interpreted by a schema.
 #[derive(Clone, Copy)]
 pub(super) enum Raw<'a> {
     Varint(u64),
     Fixed64(u64),
     Fixed32(u32),
     Bytes(&'a [u8]),
-    /// The fields between the tags that begin and end a group.
+    /// The encoded fields between a group's start tag and end tag.
     Group(&'a [u8]),
 }
 
@@ -40,7 +41,7 @@ impl Raw<'_> {
         }
     }
 
-    /// Whether this is the value that a reader assumes for a field that is not there.
+    /// Returns whether this is the zero value, which readers assume for an absent field.
     pub(super) fn is_zero(self) -> bool {
         matches!(self, Self::Varint(0) | Self::Fixed64(0) | Self::Fixed32(0) | Self::Bytes([]))
     }
@@ -116,7 +117,7 @@ impl<'a> Reader<'a> {
         Ok((number, value))
     }
 
-    /// A value without a tag, as it stands in a packed list.
+    /// Reads a value that has no tag, such as an element of a packed repeated field.
     pub(super) fn value(&mut self, wire_type: WireType) -> Result<Raw<'a>, Malformed> {
         match wire_type {
             WireType::Varint => Ok(Raw::Varint(self.varint()?)),
@@ -132,7 +133,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Finds the end of a group. It counts the groups inside and does not recurse into them.
+    /// Reads up to the end tag of the group with field number `number`, and returns the group's content. Tracks
+    /// nested groups with a counter instead of recursion.
     fn group(&mut self, number: i32) -> Result<Raw<'a>, Malformed> {
         let start = self.0;
         let mut depth = 1;
@@ -149,7 +151,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// All fields of a message, in the order of the wire.
+/// Parses all fields of an encoded message, in wire order.
 pub(super) fn fields(bytes: &[u8]) -> Result<Vec<(i32, Raw<'_>)>, Malformed> {
     let mut reader = Reader(bytes);
     let mut fields = Vec::new();
@@ -172,7 +174,7 @@ impl Writer {
     }
 
     fn tag(&mut self, number: i32, wire_type: WireType) {
-        assert!((1..=NUMBER_MAX).contains(&number), "the number {number} fits into a tag");
+        assert!((1..=NUMBER_MAX).contains(&number), "the field number {number} must fit into a tag");
         self.varint((number as u64) << 3 | wire_type as u64);
     }
 
@@ -184,7 +186,7 @@ impl Writer {
         }
     }
 
-    /// A value without a tag, as it stands in a packed list.
+    /// Writes a value without a tag, such as an element of a packed repeated field.
     pub(super) fn value(&mut self, value: Raw<'_>) {
         match value {
             Raw::Varint(value) => self.varint(value),

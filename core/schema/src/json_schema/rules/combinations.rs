@@ -1,4 +1,4 @@
-//! The rules for `allOf`, `anyOf` and `oneOf`.
+//! The compatibility rules for the combination keywords `allOf`, `anyOf` and `oneOf`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,9 @@ use crate::json_schema::place::Step;
 use crate::limits::Exhausted;
 
 impl<'a> Judge<'_, 'a> {
-    /// A combination fits a plain node, or the other way round, if one of its parts does and that part is enough.
+    /// Checks two nodes of different shapes. They are compatible if one is a combination, one of its subschemas
+    /// is compatible with the other node, and that subschema alone is sufficient (as in a writer's `allOf` or a
+    /// reader's `anyOf`). Two nodes that both represent Kafka Connect bytes are compatible too.
     pub(super) fn different_shapes(&mut self, writer: &'a Shape, reader: &'a Shape) -> Result<(), Exhausted> {
         let candidates: Vec<(NodeId, NodeId)> = match (writer, reader) {
             (Shape::Combined(all), _) if all.is_single || all.rule == Rule::All => {
@@ -21,7 +23,8 @@ impl<'a> Judge<'_, 'a> {
             _ => Vec::new(),
         };
         let mut is_any_fitting = false;
-        // All are asked at once: the answers are provisional, and each further question would cost another round.
+        // Query all candidates without short-circuiting: the results are provisional, and each candidate
+        // queried later would cost another round of checking.
         for &(promised, demanded) in &candidates {
             is_any_fitting |= self.fits(promised, demanded)?;
         }
@@ -73,11 +76,13 @@ impl<'a> Judge<'_, 'a> {
         Ok(())
     }
 
-    /// Each part of the smaller combination needs a partner of its own that it fits.
+    /// Computes a matching between the subschemas of two combinations. The matching is complete if each
+    /// subschema of the smaller combination has its own compatible partner in the other.
     fn match_parts(&mut self, writer: &[NodeId], reader: &[NodeId]) -> Result<Matching, Exhausted> {
         self.comparison.budget.spend(writer.len() + reader.len())?;
         let mut matching = Matching::new(writer.len(), reader.len());
-        // Most parts have not changed. Pairing those first spares a long list the comparison of each with each.
+        // Most subschemas are unchanged. Matching those first, by fingerprint, avoids comparing all pairs of a
+        // long list.
         let mut by_fingerprint = BTreeMap::new();
         for (index, &part) in reader.iter().enumerate() {
             by_fingerprint.insert(self.reader.nodes[part].fingerprint, index);
@@ -89,7 +94,7 @@ impl<'a> Judge<'_, 'a> {
                 matching.pair(index, twin);
             }
         }
-        // So does trying a changed part against the one in its place.
+        // For the same reason, try each changed subschema against the one at the same index.
         for index in 0..writer.len().min(reader.len()) {
             let are_free = matching.of_writer[index].is_none() && matching.of_reader[index].is_none();
             if are_free && self.fits(writer[index], reader[index])? {
@@ -114,8 +119,11 @@ impl<'a> Judge<'_, 'a> {
         Ok(matching)
     }
 
-    /// None of these pairs fits. Two parts of one kind are probably one part that was changed, and their faults tell a user
-    /// more than "the combination changed" does.
+    /// Looks among `candidates`, which are all incompatible, for two subschemas of the same kind, and records
+    /// that pair as the cause. Returns whether such a pair exists.
+    ///
+    /// The two are probably one subschema that was edited, and their incompatibilities help the user more than
+    /// "the combination changed".
     fn blame_similar(&mut self, candidates: &[(NodeId, NodeId)], code: &'static str) -> bool {
         let is_similar = |&&(writer, reader): &&(NodeId, NodeId)| {
             let writer = self.writer.shape(self.writer.follow(writer));

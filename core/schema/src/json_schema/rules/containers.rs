@@ -1,7 +1,8 @@
-//! The rules for objects and arrays.
+//! The compatibility rules for objects and arrays.
 //!
-//! An object is *open* if a property that it does not list may hold anything, *closed* if there may be none, and *partly
-//! open* if `patternProperties` or `additionalProperties` has a schema for it. Tuples are the same with their items.
+//! An object is *open* if unlisted properties may have any value, *closed* if unlisted properties are
+//! forbidden, and *partially open* if `patternProperties` or `additionalProperties` gives a schema for them.
+//! The same terms apply to the items of a tuple.
 
 use super::{Change, Judge, Limits, Value, limit};
 use crate::Policy;
@@ -18,7 +19,8 @@ const ITEMS: Limits = [
     limit("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED"),
 ];
 
-/// Confluent's names for what can go wrong with the members of an object or a tuple.
+/// Confluent's codes for incompatible changes to the properties of an object or the items of a tuple, with the
+/// keyword and path step for unlisted ones.
 struct Members {
     others_keyword: &'static str,
     others_step: Step<'static>,
@@ -120,7 +122,8 @@ impl<'a> Judge<'_, 'a> {
         Ok(())
     }
 
-    /// What an object says of a property that it does not list. If that cannot be known, it is a fault with this code.
+    /// Returns the rule that `object` applies to the unlisted property `name`. If a `patternProperties` pattern
+    /// cannot be evaluated, records an incompatibility with `code` and returns `None`.
     fn unlisted(
         &mut self,
         object: &'a ObjectRules,
@@ -137,7 +140,8 @@ impl<'a> Judge<'_, 'a> {
                 }
             }
         }
-        // Confluent takes an object with patterns for closed to all other names, even if it is not.
+        // Confluent treats an object with patterns as closed to all names that match no pattern, even if the
+        // object allows them.
         let counts_as_closed = object.others.is_open() && !object.is_open();
         Ok(Some(if counts_as_closed { Others::Refused } else { object.others }))
     }

@@ -1,6 +1,9 @@
-//! Confluent's rules for one pair of nodes. Only the changes that it refuses are named: all others leave no fault.
+//! Confluent's JSON Schema compatibility rules, applied to one pair of a writer's node and a reader's node.
+//! `Comparison` calls `PairChecker::run` for each pair. The rules list only the changes that Confluent rejects;
+//! every other change is compatible.
 //!
-//! The rules are stricter than JSON Schema in some places and laxer in others. `warnings` reports what they miss.
+//! The rules are stricter than JSON Schema in some cases and more lenient in others. The `warnings` module
+//! reports the harmful changes that they miss.
 
 mod combinations;
 mod containers;
@@ -13,63 +16,76 @@ use super::model::{Counts, Model, NodeId, NumberRules, Shape, StringRules, Value
 use super::place::Step;
 use crate::limits::Exhausted;
 
-/// A reason why a pair does not fit.
+/// One reason why the reader's node of a pair is incompatible with the writer's node.
 #[derive(Debug)]
 pub(super) struct Fault<'a> {
+    /// The path step from the pair's nodes to the property or item that is incompatible.
     pub(super) step: Step<'a>,
-    /// Confluent's name for the change. A fault further down has its own, unless Confluent reports the change up here.
+    /// Confluent's code for the change, such as `TYPE_CHANGED`. `None` if the cause is a nested pair whose own
+    /// incompatibilities supply the code. For some nested pairs, Confluent reports the change at this level,
+    /// and the code is set.
     pub(super) code: Option<&'static str>,
     pub(super) cause: Cause<'a>,
 }
 
+/// The origin of an incompatibility: either the pair's own nodes, or a pair of their subschemas.
 #[derive(Debug)]
 pub(super) enum Cause<'a> {
-    /// This pair of parts does not fit.
+    /// The given pair of subschemas is incompatible.
     Below(Pair),
+    /// The pair's own nodes differ in a way that the rules reject.
     Change(Change<'a>),
 }
 
-/// What the reader demands and the writer does not.
+/// A constraint that the reader's schema imposes and the writer's schema does not.
 #[derive(Debug)]
 pub(super) enum Change<'a> {
-    /// The two nodes have other shapes, or are other combinations.
+    /// The two nodes have different types, or use incompatible combination keywords (`allOf`, `anyOf`,
+    /// `oneOf`).
     Type,
-    /// The reader has a keyword that the writer lacks, or has it with a stricter or another value.
+    /// The reader has a keyword that the writer lacks, or gives the keyword a stricter or different value.
     Keyword {
         keyword: &'static str,
         writer: Option<Value<'a>>,
         reader: Value<'a>,
     },
-    /// The reader lacks values of the writer's enum.
+    /// The reader's `enum` or `const` lacks values that the writer's allows.
     Values {
         writer: &'a Values,
         reader: &'a Values,
     },
+    /// The reader requires a property that the writer does not require.
     Required,
-    /// Only the reader lists the property or item, and the writer allows any value there.
+    /// Only the reader lists the property or tuple item, and the writer allows any value for it.
     ListedInOpen,
-    /// Only the writer lists the property or item, and the reader allows no others.
+    /// Only the writer lists the property or tuple item, and the reader allows no unlisted ones.
     MissingInClosed,
-    /// One side lists the property or item, and it does not fit what the other side says of those that it does not list.
+    /// Only one schema lists the property or tuple item, and its subschema is incompatible with the other
+    /// schema's subschema for unlisted properties or items.
     NotCovered {
         is_listed_by_reader: bool,
     },
-    /// With this property, the reader demands those others.
+    /// When the property is present, the reader requires further properties that the writer does not require.
     NeedsProperties {
         writer: Option<&'a BTreeSet<String>>,
         reader: &'a BTreeSet<String>,
     },
-    /// With this property, the reader demands a further schema.
+    /// When the property is present, the reader applies a dependent schema that the writer lacks.
     NeedsSchema,
-    /// Nobody can tell whether this pattern covers the property.
+    /// The given `patternProperties` pattern cannot be evaluated, so it is unknown whether the pattern matches
+    /// the property.
     UnknownPattern(&'a str),
+    /// The reader's combination has fewer subschemas than the writer's `anyOf` or `oneOf` has alternatives.
     FewerAlternatives,
+    /// The reader's `allOf` has more subschemas than the writer's combination.
     MoreConditions,
-    /// A part of the writer's combination has no partner.
+    /// A subschema of the writer's `allOf`, `anyOf` or `oneOf` has no compatible counterpart in the reader's.
     Unmatched,
+    /// The reader's `not` excludes values that the writer's `not` does not exclude.
     WiderNot,
 }
 
+/// The value of a schema keyword, for display in a finding.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Value<'a> {
     Count(i64),
@@ -79,14 +95,15 @@ pub(super) enum Value<'a> {
     Schema,
 }
 
-/// A keyword that limits a number or a count, with Confluent's names for adding and for tightening it.
+/// A keyword that limits a number or a count, such as `maxLength`, with Confluent's codes for adding and for
+/// tightening the limit.
 struct Limit {
     keyword: &'static str,
     added: &'static str,
     tightened: &'static str,
 }
 
-/// The lower and the upper limit of one thing.
+/// The keywords for the lower and the upper limit of one quantity, such as `minLength` and `maxLength`.
 type Limits = [Limit; 2];
 
 const fn limit(keyword: &'static str, added: &'static str, tightened: &'static str) -> Limit {
@@ -106,7 +123,7 @@ const EXCLUSIVE: Limits = [
     limit("exclusiveMaximum", "EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"),
 ];
 
-/// Collects the faults of one pair.
+/// Applies the compatibility rules to one pair of writer and reader nodes, and collects the incompatibilities.
 pub(super) struct Judge<'c, 'a> {
     comparison: &'c mut Comparison<'a>,
     pair: Pair,
@@ -116,6 +133,8 @@ pub(super) struct Judge<'c, 'a> {
 }
 
 impl<'c, 'a> Judge<'c, 'a> {
+    /// Returns the incompatibilities of `pair`. An empty list means that the pair is compatible, assuming that
+    /// the nested pairs which `comparison` has not decided yet are compatible too.
     pub(super) fn run(comparison: &'c mut Comparison<'a>, pair: Pair) -> Result<Vec<Fault<'a>>, Exhausted> {
         let (writer, reader) = comparison.models(pair);
         let mut judge = Judge { comparison, pair, writer, reader, faults: Vec::new() };
@@ -141,7 +160,8 @@ impl<'c, 'a> Judge<'c, 'a> {
                 }
                 Ok(())
             }
-            // Null and booleans have no rules, and Confluent does not look into `if` or a second `$ref`.
+            // Null and boolean types have no further rules, and Confluent does not inspect `if` or follow a
+            // second `$ref`.
             (writer, reader) if writer.is_same_kind(reader) => Ok(()),
             (writer, reader) => self.different_shapes(writer, reader),
         }
@@ -171,7 +191,7 @@ impl<'c, 'a> Judge<'c, 'a> {
             let code = match &writer.multiple_of {
                 None => Some("MULTIPLE_OF_ADDED"),
                 Some(promised) if promised.written() == demanded.written() => None,
-                // Confluent says this of 2 and 2.0, too.
+                // Confluent also reports this code for a change from 2 to 2.0.
                 Some(promised) if demanded.is_multiple_of(promised) => Some("MULTIPLE_OF_EXPANDED"),
                 Some(promised) if promised.is_multiple_of(demanded) => None,
                 Some(_) => Some("MULTIPLE_OF_CHANGED"),
@@ -199,7 +219,8 @@ impl<'c, 'a> Judge<'c, 'a> {
         Ok(())
     }
 
-    /// Confluent compares limits as floats.
+    /// Rejects each lower or upper numeric limit that the reader adds or tightens. Like Confluent, compares the
+    /// limits as floating-point numbers.
     fn bounds(
         &mut self,
         limits: &Limits,
@@ -246,7 +267,7 @@ impl<'c, 'a> Judge<'c, 'a> {
         self.comparison.fits(self.parts(writer, reader))
     }
 
-    /// The pair fits only if these two of its parts do.
+    /// Records an incompatibility at `step` if the subschemas `writer` and `reader` are incompatible.
     fn descend(&mut self, step: Step<'a>, writer: NodeId, reader: NodeId) -> Result<(), Exhausted> {
         if !self.fits(writer, reader)? {
             self.faults.push(Fault { step, code: None, cause: Cause::Below(self.parts(writer, reader)) });
@@ -254,7 +275,7 @@ impl<'c, 'a> Judge<'c, 'a> {
         Ok(())
     }
 
-    /// Counts the work of comparing a text or looking it up.
+    /// Charges the comparison's work budget for comparing or looking up `text`.
     fn spend_on(&mut self, text: &str) -> Result<(), Exhausted> {
         self.comparison.budget.spend(1 + text.len() / 64)
     }

@@ -1,4 +1,5 @@
-//! Schemas that are deep, long or explosive. A test's thread has the 2 MB of stack that the crate promises to live in.
+//! Tests with schemas that are deeply nested, long, or exponentially expensive. Test threads have 2 MB of
+//! stack, which is the most that this crate may need.
 
 use super::{codes, json, parse_with, schema, takes};
 use crate::Direction;
@@ -8,7 +9,8 @@ fn join(count: usize, part: impl Fn(usize) -> String) -> String {
     (0..count).map(part).collect::<Vec<_>>().join(",")
 }
 
-/// Definitions of which each uses the next, by `NEXT` in `link`.
+/// Builds a schema with a chain of `length` definitions. Each definition is `link`, with `NEXT` replaced by a
+/// `$ref` to the next one, and the chain ends in the schema `last`.
 fn chain(length: usize, link: &str, last: &str) -> String {
     let links =
         join(length, |n| format!("'d{n}':{}", link.replace("NEXT", &format!("{{'$ref':'#/d{}'}}", n + 1))));

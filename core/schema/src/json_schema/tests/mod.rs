@@ -1,4 +1,5 @@
-//! The schemas in these tests have single quotes in the place of double ones.
+//! Unit tests of JSON Schema support, and their shared helpers. For readability, the test schemas use single
+//! quotes instead of double quotes.
 
 mod bounds;
 mod parsing;
@@ -10,9 +11,11 @@ mod words;
 use super::JsonSchema;
 use crate::{Direction, Invalid, Source};
 
-/// Stands for the `$schema` of 2020-12 in a test's text.
+/// A placeholder in test schemas, which `expand_json` replaces with the `$schema` member for draft 2020-12.
 const MODERN: &str = "MODERN";
 
+/// Converts a test's shorthand to JSON: expands the placeholders `MODERN` and `DRAFT4`, and replaces single
+/// quotes with double quotes.
 fn json(text: &str) -> String {
     text.replace(MODERN, "'$schema':'https://json-schema.org/draft/2020-12/schema'")
         .replace("DRAFT4", "'$schema':'http://json-schema.org/draft-04/schema#'")
@@ -31,7 +34,8 @@ fn schema(text: &str) -> JsonSchema {
     parse_with(text, &[]).unwrap_or_else(|invalid| panic!("{text}: {invalid}"))
 }
 
-/// The codes of the findings at level `BACKWARD`, with spaces between them.
+/// Returns the space-separated codes of the findings when `new` is checked against `earlier` at level
+/// `BACKWARD`.
 fn codes(earlier: &JsonSchema, new: &JsonSchema) -> String {
     let codes: Vec<_> =
         new.compare(earlier, Direction::Backward).iter().map(|finding| finding.code).collect();

@@ -1,3 +1,5 @@
+//! Tests of parsing JSON schemas: the stored text, error messages and the resolution of `$ref`.
+
 use super::{parse_with, schema, takes};
 
 #[test]

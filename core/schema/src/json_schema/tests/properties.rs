@@ -1,13 +1,15 @@
-//! Seeded properties over generated schemas and documents.
+//! Property tests on JSON schemas and documents that are generated from fixed seeds.
 
 use super::{codes, json, schema, takes};
 use crate::Direction;
 use crate::json_schema::JsonSchema;
 
-/// Xorshift. Two generators with one seed and different `twist`s differ in one choice, and so make similar schemas.
+/// Generates random schemas and documents with a xorshift generator. Two generators with the same seed and
+/// different values of `altered_choice` alter different random choices, and so produce similar schemas.
 struct Random {
     state: u64,
     choices: usize,
+    /// The number of the random choice whose result is shifted by one, counting from 1. Zero alters no choice.
     twist: usize,
 }
 
@@ -28,7 +30,8 @@ impl Random {
         options[self.below(options.len())].to_owned()
     }
 
-    /// It leaves out `oneOf` and the keywords for which Confluent's rules are known to be too lax.
+    /// Generates a schema with at most `depth` levels of nesting. Omits `oneOf` and the keywords for which
+    /// Confluent's rules are known to be too lenient.
     fn schema(&mut self, depth: usize) -> String {
         let mut inner = || self.schema(depth - 1);
         let (a, b) = if depth == 0 { Default::default() } else { (inner(), inner()) };
@@ -103,7 +106,7 @@ fn a_reader_that_may_follow_takes_the_documents_of_the_writer() {
             }
         }
     }
-    assert!(checked > 1_000, "only {checked} documents fitted");
+    assert!(checked > 1_000, "only {checked} documents were valid");
 }
 
 #[test]
@@ -146,5 +149,5 @@ fn mutated_schemas_never_panic() {
         mutant.warnings(&original);
         takes(&mutant, &random.document(2));
     }
-    assert!(parsed > 300, "only {parsed} mutants were schemas");
+    assert!(parsed > 300, "only {parsed} mutants were valid schemas");
 }

@@ -1,3 +1,5 @@
+//! Tests of decoding JSON records, and of validating records against a JSON schema when encoding them.
+
 use super::{json, schema, takes};
 
 #[test]
@@ -54,8 +56,8 @@ fn each_keyword_takes_and_refuses() {
         ("{MODERN,'prefixItems':[{}],'unevaluatedItems':{'type':'null'}}", "[1,null]", "[1,1]"),
     ] {
         let schema = schema(text);
-        assert!(takes(&schema, taken), "{text} takes {taken}");
-        assert!(!takes(&schema, refused), "{text} refuses {refused}");
+        assert!(takes(&schema, taken), "{text} must accept {taken}");
+        assert!(!takes(&schema, refused), "{text} must reject {refused}");
     }
 }
 

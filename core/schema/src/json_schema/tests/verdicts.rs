@@ -1,4 +1,5 @@
-//! Each row has two schemas, the codes for going from the first to the second, and those for going back.
+//! Table-driven tests of JSON Schema compatibility. Each row has two schemas, the expected finding codes for a
+//! change from the first to the second, and the expected codes for the reverse change.
 
 use super::{codes, parse_with, schema};
 use crate::{Kind, Level, Schema};
@@ -169,9 +170,11 @@ fn combinations() {
         ("{'allOf':[{'minimum':1}]}", "{'oneOf':[{'minimum':1}]}", "", ""),
         ("{'allOf':[{'minimum':1}]}", "{'minimum':1}", "", ""),
         ("{'not':{'type':'integer'}}", "{'not':{'type':'number'}}", "NOT_TYPE_EXTENDED", ""),
-        // The first part must give up its partner, so that the second finds one.
+        // The matching must reassign the first subschema to another partner, so that the second subschema finds
+        // one.
         ("{'anyOf':[{'maximum':2},{'maximum':5}]}", "{'anyOf':[{'maximum':6},{'maximum':3}]}", "", parts),
-        // Each part needs a partner of its own, although one would take both.
+        // Each subschema needs its own partner, although one of the reader's subschemas is compatible with
+        // both.
         (
             "{'anyOf':[{'maximum':1},{'maximum':2}]}",
             "{'anyOf':[{'maximum':3},{'type':'null'}]}",

@@ -1,3 +1,5 @@
+//! Tests of the message texts of JSON Schema compatibility findings and warnings.
+
 use super::schema;
 use crate::{Direction, Finding};
 
@@ -5,7 +7,7 @@ fn sentences(findings: &[Finding]) -> String {
     findings.iter().map(Finding::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// Puts a schema at `stops[].city`.
+/// Returns a schema that has the subschema `city` at the path `stops[].city`.
 fn nested(city: &str) -> String {
     format!(
         "{{'properties':{{'stops':{{'type':['array','null'],'items':{{'properties':{{'city':{city}}}}}}}}}}}"

@@ -1,6 +1,8 @@
-//! Files as a `FileDescriptorProto`, which clients for Python and .NET send and ask for in place of the text.
+//! Converts between the syntax tree and `FileDescriptorProto`. The Python and .NET clients send and request
+//! schemas as descriptors instead of text.
 //!
-//! The modules below have the field numbers of `google/protobuf/descriptor.proto`, one for each message.
+//! The inline modules below contain the field numbers of `google/protobuf/descriptor.proto`, one module for
+//! each descriptor message.
 
 mod options;
 mod read;
@@ -9,7 +11,7 @@ mod write;
 pub(super) use read::read;
 pub(super) use write::write;
 
-/// Every declaration has its name in this field.
+/// The number of the `name` field, which is the same in the descriptor of every kind of declaration.
 const NAME: i32 = 1;
 
 mod file {
@@ -46,13 +48,14 @@ mod field {
     pub(super) const JSON_NAME: i32 = 10;
     pub(super) const PROTO3_OPTIONAL: i32 = 17;
 
-    /// The values of `TYPE` that are no scalars.
+    /// The value of the `TYPE` field for a group. Groups, messages and enums are the only non-scalar types.
     pub(super) const TYPE_GROUP: i32 = 10;
     pub(super) const TYPE_MESSAGE: i32 = 11;
     pub(super) const TYPE_ENUM: i32 = 14;
 }
 
-/// A message's range ends before `END`, and an enum's with it.
+/// The field numbers of reserved ranges and extension ranges. `END` is exclusive in a message's range, and
+/// inclusive in an enum's range.
 mod range {
     pub(super) const START: i32 = 1;
     pub(super) const END: i32 = 2;

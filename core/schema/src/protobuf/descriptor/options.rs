@@ -1,5 +1,6 @@
-//! The options that pass between text and descriptor. As in Confluent's registry, these are a fixed choice
-//! of Protobuf's own options and Confluent's `meta`. All others exist only in texts.
+//! Converts options between the syntax tree and a descriptor. As in Confluent's registry, only a fixed set is
+//! converted: selected standard options, and Confluent's `meta` options. All other options exist only in
+//! `.proto` texts.
 
 use super::read::Part;
 use crate::protobuf::ast::{Mistake, Scalar, Setting, Value};
@@ -7,12 +8,15 @@ use crate::protobuf::builtin;
 use crate::protobuf::types::{Field, MessageId, Type};
 use crate::protobuf::wire::{Raw, Writer};
 
-/// The options of one kind of declaration.
+/// The options that are converted to and from a descriptor for one kind of declaration, such as a file, message
+/// or field.
 pub(super) struct Options {
-    /// The field of the declaration that holds them.
+    /// The number of the `options` field in the declaration's descriptor.
     number: i32,
+    /// The fully qualified name of the options message, such as `google.protobuf.FileOptions`.
     message: &'static str,
-    /// In the order in which the text of a descriptor has them.
+    /// The space-separated names of the supported options, in the order in which the text printed from a
+    /// descriptor lists them.
     names: &'static str,
 }
 
@@ -60,7 +64,8 @@ pub(super) const METHOD: Options = Options {
     names: "deprecated idempotency_level features",
 };
 
-/// Confluent's text has only the features of edition 2023. The later ones do not change records.
+/// The highest field number of `FeatureSet` that is read from a descriptor. Confluent's text contains only the
+/// features of edition 2023, and later features do not affect the encoding of records.
 const FEATURE_NUMBER_MAX: i32 = 6;
 
 fn is_custom(name: &str) -> bool {
@@ -114,8 +119,8 @@ fn field_named(message: MessageId, name: &str) -> Option<&'static Field> {
     builtin::types().message(message).fields.iter().find(|field| field.name == name)
 }
 
-/// The values of a field: at most one, unless it is repeated. The recursion ends, because the types of these
-/// options do not contain themselves.
+/// Reads the values of `field` from an options message: at most one value, unless the field is repeated. The
+/// recursion terminates because the types of the supported options are not recursive.
 fn read_values(part: &Part<'_>, field: &Field) -> Result<Vec<Value>, Mistake> {
     let mut values = Vec::new();
     match field.value_type {
@@ -168,7 +173,7 @@ fn read_message(bytes: &[u8], id: MessageId) -> Result<Value, Mistake> {
             entries.push((field.name.clone(), Value::Text(String::new())));
         }
     }
-    // Confluent prints these two parameters of a decimal with the value before the key.
+    // For the `precision` and `scale` parameters of a decimal, Confluent prints the value before the key.
     if message.is_map_entry
         && matches!(&entries[0].1, Value::Text(key) if key == "precision" || key == "scale")
     {
@@ -177,7 +182,8 @@ fn read_message(bytes: &[u8], id: MessageId) -> Result<Value, Mistake> {
     Ok(Value::Map(entries))
 }
 
-/// A descriptor has no place for a value of the wrong type, so only the text keeps that.
+/// Writes an option's value as `field` of an options message. Skips a value of the wrong type, which a
+/// descriptor cannot represent; only the text preserves such a value.
 fn write_value(writer: &mut Writer, field: &Field, value: &Value) {
     match (field.value_type, value) {
         (_, Value::List(items)) => items.iter().for_each(|item| write_value(writer, field, item)),

@@ -1,5 +1,6 @@
-//! From a descriptor to a file. What the descriptor spells out stays spelled out, as in Confluent's registry:
-//! full type names, the entries of maps, and every `json_name` that it has.
+//! Converts a `FileDescriptorProto` into a syntax tree. As in Confluent's registry, the tree preserves
+//! everything that the descriptor makes explicit: fully qualified type names, map entry messages, and every
+//! `json_name`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ impl From<Malformed> for Mistake {
     }
 }
 
-/// The fields of one message of a descriptor.
+/// The parsed wire fields of one message inside a `FileDescriptorProto`, accessed by field number.
 pub(super) struct Part<'a>(Vec<(i32, Raw<'a>)>);
 
 impl<'a> Part<'a> {
@@ -34,7 +35,8 @@ impl<'a> Part<'a> {
         })
     }
 
-    /// A single message may come in several pieces, which add up.
+    /// Returns the concatenated bytes of all occurrences of field `number`. A non-repeated message field may
+    /// occur several times, and concatenating the occurrences merges them.
     pub(super) fn merged(&self, number: i32) -> Vec<u8> {
         self.all_bytes(number).flatten().copied().collect()
     }
@@ -70,7 +72,8 @@ impl<'a> Part<'a> {
         Ok(self.integers(number)?.pop().unwrap_or(0))
     }
 
-    /// Names go into the text as they are, so they must not contain anything that reads as more text.
+    /// Returns the name in field `number`, or an error if `is_valid` rejects it. Names are printed into the
+    /// stored text verbatim, so an unchecked name could inject `.proto` syntax.
     fn checked_name(&self, number: i32, is_valid: fn(&str) -> bool) -> Result<String, Mistake> {
         let name = self.text(number)?.unwrap_or_default();
         if !is_valid(&name) {
@@ -99,7 +102,8 @@ impl<'a> Part<'a> {
 
 pub(in crate::protobuf) fn read(bytes: &[u8]) -> Result<File, Mistake> {
     let part = Part::new(bytes)?;
-    // Confluent stores a file of an edition without a syntax, so as proto2. Its `features` stay, as options.
+    // Confluent stores an edition file without a `syntax` statement, which makes it proto2. Its `features` are
+    // preserved as options.
     let syntax = part.text(file::SYNTAX)?.as_deref().and_then(Syntax::named);
     let is_known = |number: i32| (NAME..=file::SYNTAX).contains(&number);
     if !part.0.iter().any(|(number, value)| is_known(*number) && matches!(value, Raw::Bytes(_))) {
@@ -146,7 +150,7 @@ fn read_message(part: &Part<'_>, syntax: Option<Syntax>, depth: usize) -> Result
     for bytes in part.all_bytes(message::FIELD) {
         let member = Part::new(bytes)?;
         let mut read = read_field(&member, syntax)?;
-        // The compiler puts each `optional` field of proto3 into a oneof of its own, which the text lacks.
+        // `protoc` puts each proto3 `optional` field into a synthetic oneof, which does not appear in the text.
         let is_synthetic = member.integer(field::PROTO3_OPTIONAL)? != 0;
         match member.integers(field::ONEOF_INDEX)?.pop() {
             Some(place) if !is_synthetic => {
@@ -216,7 +220,8 @@ fn read_field(part: &Part<'_>, syntax: Option<Syntax>) -> Result<Field, Mistake>
     Ok(Field { name, at: 0, number: part.integer(field::NUMBER)?, label, field_type, options })
 }
 
-/// A descriptor lists extensions one by one. The text has a block for each message that they extend.
+/// Reads the extensions in field `number`. A descriptor lists extensions individually; this function groups
+/// them into one `extend` block per extended message.
 fn read_extends(part: &Part<'_>, number: i32, syntax: Option<Syntax>) -> Result<Vec<Extend>, Mistake> {
     let mut extends: Vec<Extend> = Vec::new();
     let mut places = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! From a file to its descriptor. Type names stay as the author wrote them, as in Confluent's registry, so
-//! that a client which sends the descriptor back finds the same schema.
+//! Converts a syntax tree into a `FileDescriptorProto`. As in Confluent's registry, type names stay as the
+//! author wrote them, so that a client that sends the descriptor back is matched to the same schema.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use crate::protobuf::builtin;
 use crate::protobuf::types::{Type, Types};
 use crate::protobuf::wire::Writer;
 
-/// The name that Confluent gives every file. Clients replace it.
+/// The file name that Confluent writes into every descriptor. Clients replace it.
 const FILE_NAME: &str = "default";
 
-/// `types` are those that were linked from `source`.
+/// Encodes `source` as a `FileDescriptorProto`. `types` must be the result of linking `source`.
 pub(in crate::protobuf) fn write(source: &File, types: &Types) -> Vec<u8> {
     let is_proto3 = source.syntax == Some(Syntax::Proto3);
     let mut describer = Describer { types, is_proto3, built_in_files: BTreeSet::new() };
@@ -37,8 +37,8 @@ pub(in crate::protobuf) fn write(source: &File, types: &Types) -> Vec<u8> {
     if !scope.is_empty() {
         out.text(file::PACKAGE, scope);
     }
-    // A client can load the descriptor only if it imports each file once, all that it needs, and none that is
-    // missing.
+    // A client can load the descriptor only if the descriptor imports every file that it needs, no file twice,
+    // and no file that does not exist.
     let mut imported = BTreeSet::new();
     for import in source.imports.iter().filter(|import| types.file(&import.path).is_some()) {
         let place = imported.len() as i32;
@@ -64,18 +64,18 @@ pub(in crate::protobuf) fn write(source: &File, types: &Types) -> Vec<u8> {
 struct Describer<'a> {
     types: &'a Types,
     is_proto3: bool,
-    /// The built-in files whose types the schema uses.
+    /// The import paths of the built-in files whose types the schema uses.
     built_in_files: BTreeSet<&'a str>,
 }
 
-/// What the fields of a message add to it.
+/// The encoded parts that a message's fields and oneofs contribute to the message's descriptor.
 #[derive(Default)]
 struct Members {
     fields: Writer,
-    /// The messages of maps and groups.
+    /// The nested messages that are generated for map fields and groups.
     nested: Writer,
     oneofs: Vec<Writer>,
-    /// The names of the fields and oneofs.
+    /// The names of the message's fields and oneofs, which the name of a synthetic oneof must avoid.
     names: BTreeSet<String>,
 }
 
@@ -98,7 +98,8 @@ impl Describer<'_> {
         for nested in &source.messages {
             out.message(message::NESTED, &self.message(&scope, nested));
         }
-        // These come last, so that the declared messages keep the indexes by which records name them.
+        // The generated messages come last, so that the declared messages keep the indexes by which records
+        // refer to them.
         out.0.append(&mut members.nested.0);
         for nested in &source.enums {
             out.message(message::ENUM, &self.enumeration(nested));
@@ -150,7 +151,8 @@ impl Describer<'_> {
 
     fn member(&mut self, members: &mut Members, scope: &str, source: &Field, mut oneof: Option<i32>) {
         if self.is_proto3 && source.label == Some(Label::Optional) {
-            // Such a field is the only member of a oneof, which gets a free name as it does from protoc.
+            // A proto3 `optional` field is the only member of a synthetic oneof. Choose an unused name for the
+            // oneof as `protoc` does.
             let mut name = format!("_{}", source.name.strip_prefix('_').unwrap_or(&source.name));
             while !members.names.insert(name.clone()) {
                 name.insert(0, 'X');
@@ -270,7 +272,7 @@ impl Describer<'_> {
 
     fn enumeration(&self, source: &Enum) -> Writer {
         let mut out = named(&source.name);
-        // Normalising sorts negative values before zero, but proto3 wants zero first.
+        // Normalising sorts negative values before zero, but proto3 requires the first value to be zero.
         let zero = source.values.iter().position(|value| value.number == 0);
         let start = if self.is_proto3 { zero.unwrap_or(0) } else { 0 };
         for value in source.values[start..].iter().chain(&source.values[..start]) {

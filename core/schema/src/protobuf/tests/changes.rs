@@ -1,9 +1,10 @@
-//! Verdicts and warnings.
+//! Tests of the compatibility findings and warnings for changes to Protobuf schemas.
 
 use super::{parse, proto3, schema};
 use crate::{Finding, Level, Schema, check};
 
-/// A schema whose message `M` has these members. It is proto2 if they begin with `2:`.
+/// Builds a schema with one message `M` that contains `members`. The schema is proto2 if `members` starts with
+/// `2:`, and proto3 otherwise.
 fn message(members: &str) -> Schema {
     match members.strip_prefix("2:") {
         Some(members) => schema(&format!("message M {{ {members} }}")),
@@ -32,8 +33,8 @@ fn changes_that_break_in_both_directions() {
         let [one, other] = [one, other].map(message);
         assert_eq!(summary(&one.reads(&other)), expected);
         assert_eq!(summary(&other.reads(&one)), expected);
-        assert_eq!(check(Level::Full, &one, &[&other]).len(), 1, "FULL says it once: {expected}");
-        assert_eq!(one.warnings(&other), [], "what is refused needs no warning");
+        assert_eq!(check(Level::Full, &one, &[&other]).len(), 1, "FULL must report the change once: {expected}");
+        assert_eq!(one.warnings(&other), [], "a rejected change needs no warning");
     }
 }
 

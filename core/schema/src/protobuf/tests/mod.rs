@@ -1,4 +1,4 @@
-//! Tests of Protobuf through the methods of `Schema`.
+//! Unit tests of Protobuf support, which use the public methods of `Schema`, and their shared helpers.
 
 mod changes;
 mod properties;

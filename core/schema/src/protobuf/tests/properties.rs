@@ -1,4 +1,4 @@
-//! Properties of schemas and records that are made or damaged at random, from fixed seeds.
+//! Property tests on Protobuf schemas and records that are generated or corrupted at random, from fixed seeds.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use super::texts::EVERYTHING;
 use super::{parse, proto3, schema};
 use crate::Schema;
 
-/// SplitMix64.
+/// Generates and corrupts test inputs at random, using the SplitMix64 generator.
 struct Random(u64);
 
 impl Random {
@@ -23,7 +23,8 @@ impl Random {
         choices[self.below(choices.len())]
     }
 
-    /// Removes an item, or puts a copy of one at another place.
+    /// Applies one random edit to `items`: removes an item, inserts a copy of an item, or overwrites an item
+    /// with a copy of another.
     fn damage<T: Copy>(&mut self, items: &mut Vec<T>) {
         let copy = items[self.below(items.len())];
         let at = self.below(items.len());
@@ -42,7 +43,8 @@ impl Random {
         }
     }
 
-    /// A message with only such options as a descriptor keeps.
+    /// Generates the text of a random message. It uses only options that survive the conversion to a
+    /// descriptor.
     fn message(&mut self, name: &str, labels: &[&str], depth: usize) -> String {
         let mut members = String::new();
         for number in 1..=self.below(7) {
@@ -80,7 +82,8 @@ impl Random {
     }
 }
 
-/// What holds for every schema that was accepted.
+/// Asserts the invariants of every accepted schema: its stored text parses to an identical, compatible schema,
+/// it has a descriptor, and normalising is idempotent.
 fn assert_sound(accepted: &Schema) {
     let again = schema(accepted.text());
     assert_eq!(again.text(), accepted.text());
@@ -133,7 +136,7 @@ fn a_damaged_schema_is_refused_or_sound() {
             *accepted += 1;
         }
     }
-    assert!(accepted.iter().all(|count| (20..500).contains(count)), "both outcomes are tried: {accepted:?}");
+    assert!(accepted.iter().all(|count| (20..500).contains(count)), "the test must cover acceptance and rejection: {accepted:?}");
 }
 
 #[test]
@@ -147,11 +150,12 @@ fn a_damaged_record_is_refused_or_can_be_written_again() {
         random.damage_bytes(&mut bytes);
         let Ok(json) = schema.decode(&bytes) else { continue };
         decoded += 1;
-        // Writing drops the zeros of plain fields, so the second round must agree with the first.
+        // Encoding omits zero values of fields with implicit presence, so compare the second encoding with the
+        // first instead of the input.
         let written =
             schema.encode(&json, None).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{json}"));
         let again = schema.encode(&schema.decode(&written).unwrap(), None).unwrap();
         assert_eq!(again, written, "seed {seed}: {json}");
     }
-    assert!((1_000..4_500).contains(&decoded), "both outcomes are tried: {decoded}");
+    assert!((1_000..4_500).contains(&decoded), "the test must cover acceptance and rejection: {decoded}");
 }

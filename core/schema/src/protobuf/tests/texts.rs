@@ -1,4 +1,5 @@
-//! Stored texts, normal forms, descriptors, and schemas that are refused.
+//! Tests of the stored text, the normalised form and the descriptor of Protobuf schemas, and of the errors for
+//! invalid schemas.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,7 +8,7 @@ use super::{parse, proto3, schema};
 use crate::protobuf::NESTING_MAX;
 use crate::protobuf::wire::Writer;
 
-/// Every kind of declaration, in another order than the stored text has them.
+/// A schema with every kind of declaration, in a different order from the stored text.
 pub(super) const EVERYTHING: &str = r#"
     syntax = 'proto2';
     service Fleet { rpc Find(Ride) returns (stream .city.Ride) { option deprecated = true; } rpc Ping(Ride) returns (Ride) {} }
@@ -30,7 +31,8 @@ pub(super) const EVERYTHING: &str = r#"
 
 #[test]
 fn the_stored_text_has_confluents_layout() {
-    // Confluent indents the empty lines of nested messages. The tilde keeps editors from trimming them.
+    // Confluent indents the blank lines of nested messages. The tilde prevents editors from trimming that
+    // whitespace.
     let expected = r#"syntax = "proto2";
 package city;
 
@@ -137,7 +139,8 @@ fn the_normal_form_joins_the_parts_of_an_option_and_has_javas_numbers() {
     assert_eq!(proto3(parts).normalized().unwrap().text(), proto3(whole).text());
 }
 
-/// What `protoc` gives Python's serializer for the text of the test below.
+/// The Base64 descriptor that `protoc` generates for Python's serializer from the `source` schema of the
+/// following test.
 const FROM_PROTOC: &str = "\
     CgdtLnByb3RvEgFwGhRjb25mbHVlbnQvbWV0YS5wcm90byJ1CgFNEh0KBWJ5X2lkGAEgAygLMg4ucC5NLkJ5SWRFbnRyeRIYCgFu\
     GAIgASgFQgiCRAUaA1BJSUgAiAEBGjEKCUJ5SWRFbnRyeRILCgNrZXkYASABKAkSEwoFdmFsdWUYAiABKAsyBC5wLk06AjgBQgQK\
